@@ -24,7 +24,7 @@ const MILLION: usize = 1_000_000;
 /// A set of a million members, in one of the slots that move.
 const LARGE_KEY: &str = "{hello}large";
 /// Longest wait for one reply, or for a migration.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 const NOTES: &str = "\
 - Failover: three primaries and a replica, `cluster-node-timeout 1000`. From SIGKILL to the first
@@ -101,7 +101,7 @@ fn medians(options: &Options, measure: impl Fn(usize) -> Result<f64>) -> Result<
 
 fn connect(server: &Server) -> Client {
     let mut client = server.client();
-    client.patience(PATIENCE);
+    client.timeout(TIMEOUT);
     client
 }
 
@@ -209,7 +209,7 @@ fn move_atomically(nodes: &[Server]) -> Result<String> {
             let line = log.lines().find_map(|line| line.split_once("held writes for "));
             return Ok(line.context("no hand-over in the log")?.1.to_owned());
         }
-        ensure!(!state.contains("failed") && began.elapsed() < PATIENCE, "{state}");
+        ensure!(!state.contains("failed") && began.elapsed() < TIMEOUT, "{state}");
         thread::sleep(Duration::from_millis(10));
     }
 }

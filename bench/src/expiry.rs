@@ -22,7 +22,7 @@ const BEFORE: Duration = Duration::from_secs(2);
 /// Interval between checks of the number of keys.
 const LOOK: Duration = Duration::from_millis(20);
 /// Timeout of the measurement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NOTES: &str = "One client reads keys that stay, one command at a time. Gone: seconds from the \
     keys' time until DBSIZE counts none of them. p99: of the reads in the 2 s before, and from the keys' \
@@ -89,7 +89,7 @@ fn measure(program: &Program) -> Result<Found> {
         if counter.integer("DBSIZE") == STAY as i64 {
             break;
         }
-        ensure!(began.elapsed() < PATIENCE, "the keys do not go");
+        ensure!(began.elapsed() < TIMEOUT, "the keys do not go");
     }
     Ok(Found {
         gone_s: (began.elapsed().saturating_sub(all_due)).as_secs_f64(),

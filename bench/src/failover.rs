@@ -23,7 +23,7 @@ const DOWN_AFTER: Duration = Duration::from_millis(1000);
 /// The target downtime: one second more than `DOWN_AFTER`.
 const TARGET: Duration = Duration::from_millis(2000);
 /// Timeout of a run.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks.
 const LOOK: Duration = Duration::from_millis(5);
 /// Writes before the kill.
@@ -133,9 +133,9 @@ impl Drop for Sentinel {
     }
 }
 
-/// Polls until a condition holds, for at most [`PATIENCE`].
+/// Polls until a condition holds, for at most [`TIMEOUT`].
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         ensure!(Instant::now() < deadline, "waited in vain until {what}");
         thread::sleep(LOOK);
@@ -168,9 +168,9 @@ pub(crate) fn start_servers(program: &Program, sync_replicas: usize) -> Result<V
 fn set_up(program: &Program, sync_replicas: usize) -> Result<(Vec<Server>, Vec<Sentinel>)> {
     let servers = start_servers(program, sync_replicas)?;
     let port = servers[0].port();
-    let folder = |n: usize| -> &Path { servers[n].dir() };
+    let dir = |n: usize| -> &Path { servers[n].dir() };
     let sentinels: Vec<Sentinel> = (0..3)
-        .map(|n| Sentinel::start(program, folder(n).join("sentinel"), port))
+        .map(|n| Sentinel::start(program, dir(n).join("sentinel"), port))
         .collect::<Result<_>>()?;
     for sentinel in &sentinels {
         eventually("all are known", || {
@@ -194,7 +194,7 @@ pub(crate) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
     }
     let began = Instant::now();
     servers[0].kill();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < TIMEOUT {
         for sentinel in &sentinels {
             let port = sentinel.named().filter(|port| *port != old);
             let client = port.and_then(|port| Client::try_connect(port).ok());
@@ -212,5 +212,5 @@ pub(crate) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
         thread::sleep(LOOK);
     }
     let logs: Vec<String> = sentinels.iter().map(Sentinel::log).collect();
-    bail!("{}: nobody took writes within {PATIENCE:?}\n{}", program.name(), logs.join("\n"))
+    bail!("{}: nobody took writes within {TIMEOUT:?}\n{}", program.name(), logs.join("\n"))
 }

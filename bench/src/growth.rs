@@ -20,11 +20,11 @@ const STEP: u64 = 250_000;
 /// One in this many keys stays.
 const STAYS: u64 = 10;
 /// Maximum time for memory to be released.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The target for remaining memory, as a share of the peak.
 const QUARTER: f64 = 0.25;
 
-const NOTES: &str = "Keys of 16 bytes with values of 32. Inserts: processor time of each, without \
+const NOTES: &str = "Keys of 16 bytes with values of 32. Inserts: CPU time of each, without \
     sockets; touches: of writing one byte to each page of as much fresh memory, which is what the machine itself \
     takes. Peak/settled: the largest `used_memory` and resident memory while the keys were loaded, read \
     every 250,000 keys, by what they were 2 s after. After deletion: resident memory by its peak, as soon as \
@@ -58,7 +58,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         bars.push(bar(name, a / target, 1.0));
     }
     let chart = chart::svg("Growth, by the target", "lower is better", &bars);
-    let notes = format!("{NOTES}\nInserts by processor time: {line}\n");
+    let notes = format!("{NOTES}\nInserts by CPU time: {line}\n");
     report::write(options, "growth", "Growth to 20 million keys", &table, &notes, &chart)
 }
 
@@ -100,7 +100,7 @@ fn measure(program: &Program) -> Result<Memory> {
     let began = Instant::now();
     let left = loop {
         let left = machine::rss_bytes(server.pid())? as f64 / rss_peak as f64;
-        if left <= QUARTER || began.elapsed() > PATIENCE {
+        if left <= QUARTER || began.elapsed() > TIMEOUT {
             break left;
         }
         thread::sleep(Duration::from_millis(100));

@@ -31,7 +31,7 @@ const FIGURES: [(&str, &str); 6] = [
 ];
 
 const NOTES: &str = "Medians of three rounds, in which the servers take turns. Servers and clients share all \
-    processors.\n\n\
+    CPUs.\n\n\
     - GET and SET: 50 clients on a million keys, for 4 s. The pipeline has 16 commands. Each server has \
     `appendonly yes` and `appendfsync everysec`, and its default number of threads.\n\
     - Memory: resident, for keys of 16 bytes and values of 32. During the snapshot, 50 clients overwrite random keys \

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use ochre_testkit::Folder;
+use ochre_testkit::TempDir;
 
 /// A client library.
 #[derive(Debug, Clone, Copy)]
@@ -64,8 +64,8 @@ fn source(name: &str) -> PathBuf {
 
 /// Lets Maven fetch Redisson, and returns Java's class path for it.
 fn class_path() -> Result<String> {
-    let folder = Folder::new("bench-maven");
-    let file = folder.join("class-path");
+    let dir = TempDir::new("bench-maven");
+    let file = dir.join("class-path");
     let mut maven = Command::new("mvn");
     maven
         .args(["--quiet", "--batch-mode", "dependency:build-classpath", "--file"])

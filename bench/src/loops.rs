@@ -26,7 +26,7 @@ const B1: usize = 4;
 const FLOOR: usize = 5;
 
 const NOTES: &str = "A2: Ochre with its default, which is two loops here. A1, A16: with one and with \
-    sixteen. B2, B1: the peer with io-threads 2 and 1. All run on the two processors that the client \
+    sixteen. B2, B1: the peer with io-threads 2 and 1. All run on the two CPUs that the client \
     uses too. us: median CPU microseconds a request. Best B: the faster of B2 and B1 in each round. \
     Floor: a loop that answers OK to everything. Ratios are medians of pairwise ratios with their \
     quartiles.\n";

@@ -35,7 +35,7 @@ pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
     Ok(kb.parse::<u64>()? * 1024)
 }
 
-/// Nanoseconds that all processors have been busy so far.
+/// Nanoseconds that all CPUs have been busy so far.
 pub(crate) fn busy_ns() -> Result<u64> {
     let text = fs::read_to_string("/proc/stat")?;
     let line = text.lines().next().context("/proc/stat is empty")?;

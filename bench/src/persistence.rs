@@ -31,12 +31,12 @@ const BEFORE: Duration = Duration::from_secs(3);
 /// Number of saves under load.
 const SAVES: usize = 3;
 /// Timeout of a measurement.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const NOTES: &str = "5,000,000 keys of 16 bytes with values of 32; one event loop (load: two). Under load: \
     50 clients write random keys, 16 at a time, and the medians of three saves count. Extra memory: of Ochre, the \
     most resident memory meanwhile above that before; of the peer, what its child copied (`rdb_last_cow_size`). Writes: requests/s during the save by those \
-    before. Sync: from REPLICAOF to `master_link_status:up`, no delay, nothing written meanwhile. Log: processor time \
+    before. Sync: from REPLICAOF to `master_link_status:up`, no delay, nothing written meanwhile. Log: CPU time \
     of a SET at P=16 with `appendonly yes` and `appendfsync everysec`, less that without; and requests/s with \
     `always`, 50 clients at P=1. Target: of A/B; where the issue bounds A itself (memory 15 %, the log 0.25 us) by what \
     the peer took when that was written. Of the writes it wants 85 % kept by A.\n";
@@ -188,7 +188,7 @@ fn save(client: &mut Client, server: &Server) -> Result<(f64, u64)> {
         if client.info("persistence", "rdb_bgsave_in_progress") == "0" {
             break;
         }
-        ensure!(began.elapsed() < PATIENCE, "the save does not end");
+        ensure!(began.elapsed() < TIMEOUT, "the save does not end");
         thread::sleep(LOOK_AT_SAVE);
     }
     let status = client.info("persistence", "rdb_last_bgsave_status");
@@ -241,15 +241,14 @@ impl Drop for Writer {
     }
 }
 
-/// Starts a server on `folder`. Returns the load time in seconds.
-fn start_on(program: &Program, folder: &Path, options: &[&str]) -> Result<f64> {
-    let folder = folder.to_str().context("the folder's name is no text")?;
+/// Starts a server on `dir`. Returns the load time in seconds.
+fn start_on(program: &Program, dir: &Path, options: &[&str]) -> Result<f64> {
+    let dir = dir.to_str().context("the directory's name is no text")?;
     let began = Instant::now();
-    let server =
-        Server::start(program, &[&["--dir", folder, "--io-threads", "2"], options].concat());
+    let server = Server::start(program, &[&["--dir", dir, "--io-threads", "2"], options].concat());
     let mut client = server.client();
     while client.cmd(&["PING"]).error().is_some() {
-        ensure!(began.elapsed() < PATIENCE, "the file is not loaded");
+        ensure!(began.elapsed() < TIMEOUT, "the file is not loaded");
         thread::sleep(LOOK);
     }
     let took = began.elapsed().as_secs_f64();
@@ -273,7 +272,7 @@ fn sync(program: &Program, primary: &Server, options: &[&str]) -> Result<f64> {
     let began = Instant::now();
     client.cmd(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     while client.info("replication", "master_link_status") != "up" {
-        ensure!(began.elapsed() < PATIENCE, "the replica does not come up");
+        ensure!(began.elapsed() < TIMEOUT, "the replica does not come up");
         thread::sleep(LOOK);
     }
     let took = began.elapsed().as_secs_f64();

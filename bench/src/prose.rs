@@ -25,9 +25,9 @@ impl Prose {
         Ok(prose)
     }
 
-    fn read(&mut self, folder: &Path, seen: &mut BTreeSet<String>) -> Result<()> {
+    fn read(&mut self, dir: &Path, seen: &mut BTreeSet<String>) -> Result<()> {
         let mut paths = BTreeSet::new();
-        for entry in std::fs::read_dir(folder)? {
+        for entry in std::fs::read_dir(dir)? {
             paths.insert(entry?.path());
         }
         for path in paths {

@@ -40,7 +40,7 @@ const SLACK_BYTES: f64 = 1_048_576.0;
 /// Maximum cost of a write with a replica, relative to one without.
 const TARGET: f64 = 1.15;
 /// Timeout of a measurement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of requests in the calibration run.
 const CALIBRATION: u64 = 200_000;
 
@@ -50,11 +50,11 @@ const OF_PRIMARY: &str = "0";
 const OF_OTHERS: &str = "1";
 
 const NOTES: &str = "One primary and one replica of one kind; 50 clients, SET of random keys, 16 at a time. Lag: all share \
-    two processors; every 100 ms the primary's offset, how many bytes the replica is behind it, and how long the \
+    two CPUs; every 100 ms the primary's offset, how many bytes the replica is behind it, and how long the \
     replica takes to reach it (looked at every 5 ms); medians over the runs. Growth: the median lag of the second half \
     of a load less that of the first; bounded when the second is at most twice the first and 1 MB. Level: from the load's \
-    end until both offsets are equal. Price: processor time of the primary a SET with a replica by that without, \
-    median of pairs with quartiles; the primary has a processor for itself. Target of A: 1.15, and a bounded lag.\n";
+    end until both offsets are equal. Price: CPU time of the primary a SET with a replica by that without, \
+    median of pairs with quartiles; the primary has a CPU for itself. Target of A: 1.15, and a bounded lag.\n";
 
 /// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -120,7 +120,7 @@ impl Pair {
         client.cmd(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
         let began = Instant::now();
         while client.info("replication", "master_link_status") != "up" {
-            ensure!(began.elapsed() < PATIENCE, "{}: no replica comes up", program.name());
+            ensure!(began.elapsed() < TIMEOUT, "{}: no replica comes up", program.name());
             thread::sleep(LOOK);
         }
         Ok(Pair { primary, replica })
@@ -133,16 +133,16 @@ impl Pair {
         let began = Instant::now();
         let end = written(&mut primary)?;
         while applied(&mut replica)? < end {
-            ensure!(began.elapsed() < PATIENCE, "the replica does not catch up");
+            ensure!(began.elapsed() < TIMEOUT, "the replica does not catch up");
             thread::sleep(LOOK);
         }
         Ok(began.elapsed())
     }
 }
 
-fn start(program: &Program, processors: &str) -> Server {
+fn start(program: &Program, cpus: &str) -> Server {
     let words = ["--io-threads", "1", "--repl-diskless-sync-delay", "0"];
-    Server::start_behind(&["taskset", "-c", processors], program, &words)
+    Server::start_behind(&["taskset", "-c", cpus], program, &words)
 }
 
 fn written(primary: &mut Client) -> Result<u64> {
@@ -157,16 +157,11 @@ fn applied(replica: &mut Client) -> Result<u64> {
 pub(crate) struct Load(Child);
 
 impl Load {
-    pub(crate) fn start(
-        client: &Path,
-        server: &Server,
-        requests: u64,
-        processors: &str,
-    ) -> Result<Load> {
+    pub(crate) fn start(client: &Path, server: &Server, requests: u64, cpus: &str) -> Result<Load> {
         let port = server.port().to_string();
         let requests = requests.to_string();
         let child = Command::new("taskset")
-            .args(["-c", processors])
+            .args(["-c", cpus])
             .arg(client)
             .args(["-p", &port, "-c", "50", "-P", "16", "-n", &requests, "-r", "1000000", "-q"])
             .args(["-t", "set"])
@@ -243,7 +238,7 @@ impl Lag {
         let mut ahead: VecDeque<(Instant, u64)> = VecDeque::new();
         let mut lag = Lag { bytes: Vec::new(), ms: Vec::new(), level_ms: 0.0, rate: 0.0 };
         while began.elapsed() < length || !ahead.is_empty() {
-            ensure!(began.elapsed() < length + PATIENCE, "the replica does not catch up");
+            ensure!(began.elapsed() < length + TIMEOUT, "the replica does not catch up");
             let sampled = Instant::now() >= next && began.elapsed() < length;
             if sampled {
                 next += SAMPLE;

@@ -24,8 +24,8 @@ const P16: Regime = Regime { name: "P=16", pipeline: 16, server_cpus: "0", clien
 const NOTES: &str = "A us and B us: median CPU microseconds a request, all threads of the server. \
     Floor us: the bare loop. CPU A/B: median of the pairwise ratios with its quartiles, `?` where \
     it differs from the ratio of the medians by more than 5 %. Pairs: counted + discarded. Ext: \
-    processors busy with something else, median of all runs. P=1: server and client on one \
-    processor; P=16: one each. The target for the CPU of GET-TLS is 0.90.\n";
+    CPUs busy with something else, median of all runs. P=1: server and client on one \
+    CPU; P=16: one each. The target for the CPU of GET-TLS is 0.90.\n";
 
 /// Runs the workloads of the basic data types.
 pub(crate) fn run(options: &Options) -> Result<()> {

@@ -9,7 +9,7 @@
 use crate::options::Options;
 use anyhow::{Context, Result};
 use ochre_testkit::server::in_path;
-use ochre_testkit::{Folder, Program, free_port};
+use ochre_testkit::{Program, TempDir, free_port};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ const DIRECTIVE: &[u8] = b"tls-auth-clients";
 /// The certificate, programs and ports of a TLS workload.
 #[derive(Debug)]
 pub(crate) struct Tls {
-    folder: Folder,
+    dir: TempDir,
     /// The peer, or Debian's redis-server if the peer lacks TLS.
     pub(crate) peer: Program,
     /// A suffix for the row's label.
@@ -45,15 +45,15 @@ impl Tls {
             println!("no client with TLS: install redis-tools");
             return Ok(None);
         };
-        let folder = Folder::new("bench-tls");
-        write_certificate(folder.path())?;
+        let dir = TempDir::new("bench-tls");
+        write_certificate(dir.path())?;
         let ports = [free_port(), free_port()];
-        Ok(Some(Tls { folder, peer, note, client, ports }))
+        Ok(Some(Tls { dir, peer, note, client, ports }))
     }
 
     /// Options of a server that listens for TLS on a port.
     pub(crate) fn server_options(&self, port: u16) -> Vec<String> {
-        let path = |file: &str| self.folder.join(file).display().to_string();
+        let path = |file: &str| self.dir.join(file).display().to_string();
         let words = [
             ("--tls-port", port.to_string()),
             ("--tls-cert-file", path("server.crt")),
@@ -66,19 +66,19 @@ impl Tls {
 
     /// The benchmark client's TLS arguments.
     pub(crate) fn client_words(&self) -> Vec<String> {
-        let file = self.folder.join("server.crt").display().to_string();
+        let file = self.dir.join("server.crt").display().to_string();
         vec!["--tls".to_owned(), "--cacert".to_owned(), file]
     }
 }
 
 /// Writes a self-signed certificate.
-fn write_certificate(folder: &Path) -> Result<()> {
+fn write_certificate(dir: &Path) -> Result<()> {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
     params.distinguished_name.push(DnType::CommonName, "localhost");
     let signing_key = KeyPair::generate()?;
     let cert = params.self_signed(&signing_key)?;
-    fs::write(folder.join("server.crt"), cert.pem())?;
-    fs::write(folder.join("server.key"), signing_key.serialize_pem())?;
+    fs::write(dir.join("server.crt"), cert.pem())?;
+    fs::write(dir.join("server.key"), signing_key.serialize_pem())?;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! The workloads in which Ochre is most likely to be slower than a peer, in one table, the worst first.
 //!
-//! Ochre, Valkey and Redis 8.8 run with their defaults, and take turns. They share two processors
-//! with the client. Ochre is compared with the peer that needs less processor time.
+//! Ochre, Valkey and Redis 8.8 run with their defaults, and take turns. They share two CPUs
+//! with the client. Ochre is compared with the peer that needs less CPU time.
 
 use anyhow::{Context, Result};
 use ochre_testkit::raw::wait_until;

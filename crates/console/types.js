@@ -44,7 +44,7 @@
  * @property {number} keys
  * @property {number} memory The bytes that a recovery needs.
  * @property {'aof' | 'interrupted-aof' | 'snapshot' | 'none'} source
- * @property {string} folder The directory of the held files.
+ * @property {string} directory The directory of the held files.
  * @property {Phrase} text
  * @property {?RecoveryJob} [job] The last preview or recovery.
  */

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use ochre_config::parse::{self, Files};
-use ochre_config::{Config, Settings, Surroundings};
+use ochre_config::{Config, Environment, Settings};
 
 struct Nothing;
 
@@ -21,7 +21,7 @@ impl Files for Nothing {
 
 /// Checks that an accepted configuration can be written and read again.
 pub fn check(data: &[u8]) {
-    let mut config = Config::new(&Surroundings { cores: 2, folder: "/".into() });
+    let mut config = Config::new(&Environment { cores: 2, dir: "/".into() });
     if parse::load(&mut config, data, &Nothing).is_ok() {
         drop(Settings::of(&config));
     }

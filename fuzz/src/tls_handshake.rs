@@ -18,10 +18,10 @@ struct Fixture {
 fn fixture() -> &'static Fixture {
     static FIXTURE: OnceLock<Fixture> = OnceLock::new();
     FIXTURE.get_or_init(|| {
-        let folder = std::env::temp_dir().join(format!("ochre-fuzz-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        let cert = folder.join("certificate.pem");
-        let key = folder.join("key.pem");
+        let dir = std::env::temp_dir().join(format!("ochre-fuzz-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a directory");
+        let cert = dir.join("certificate.pem");
+        let key = dir.join("key.pem");
         std::fs::write(&cert, CERTIFICATE).expect("a file");
         std::fs::write(&key, KEY).expect("a file");
         let options = Options {

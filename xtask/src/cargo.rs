@@ -48,7 +48,7 @@ pub(crate) fn target_dir() -> PathBuf {
 /// Cargo takes them for published, so it would use them again as long as the version is the same.
 pub(crate) fn forget_packaged_crates() -> Result<()> {
     let entries =
-        |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().map(|it| Ok(it?.path()));
+        |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().map(|it| Ok(it?.path()));
     let name_of =
         |path: &PathBuf| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let home = std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set")?;

@@ -16,31 +16,31 @@ const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// An apt that sees one release, and keeps its state and downloads in one directory.
 #[derive(Debug)]
 pub(crate) struct Apt {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Apt {
-    /// Downloads the index of `release` into `folder`. `kind` is `deb` or `deb-src`.
-    pub(crate) fn new(folder: &Path, kind: &str, release: &str) -> Result<Self> {
-        fs::create_dir_all(folder.join("lists/partial"))?;
-        fs::create_dir_all(folder.join("partial"))?;
+    /// Downloads the index of `release` into `dir`. `kind` is `deb` or `deb-src`.
+    pub(crate) fn new(dir: &Path, kind: &str, release: &str) -> Result<Self> {
+        fs::create_dir_all(dir.join("lists/partial"))?;
+        fs::create_dir_all(dir.join("partial"))?;
         let archive = mirror().unwrap_or_else(|| ARCHIVE.to_owned());
         let entry = format!("{kind} [signed-by={KEYS}] {archive} {release} main\n");
-        fs::write(folder.join("sources.list"), entry)?;
-        let apt = Self { folder: folder.to_owned() };
+        fs::write(dir.join("sources.list"), entry)?;
+        let apt = Self { dir: dir.to_owned() };
         apt.get(&["update"])?;
         Ok(apt)
     }
 
     /// Runs `apt-get`, and returns the files that are in the directory afterwards.
     pub(crate) fn get(&self, words: &[&str]) -> Result<Vec<PathBuf>> {
-        let folder = self.folder.display();
+        let dir = self.dir.display();
         let mut command = Command::new("apt-get");
         for option in [
-            format!("Dir::Etc::sourcelist={folder}/sources.list"),
-            format!("Dir::State::lists={folder}/lists"),
-            format!("Dir::Cache={folder}"),
-            format!("Dir::Cache::archives={folder}"),
+            format!("Dir::Etc::sourcelist={dir}/sources.list"),
+            format!("Dir::State::lists={dir}/lists"),
+            format!("Dir::Cache={dir}"),
+            format!("Dir::Cache::archives={dir}"),
             "Dir::Etc::sourceparts=/dev/null".to_owned(),
             // Nothing counts as installed, so a package comes with all its libraries.
             "Dir::State::status=/dev/null".to_owned(),
@@ -49,8 +49,8 @@ impl Apt {
         ] {
             command.args(["-o", &option]);
         }
-        output_of(command.arg("-qq").args(words).current_dir(&self.folder))?;
-        fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.path())).collect()
+        output_of(command.arg("-qq").args(words).current_dir(&self.dir))?;
+        fs::read_dir(&self.dir)?.map(|entry| Ok(entry?.path())).collect()
     }
 }
 

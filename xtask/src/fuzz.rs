@@ -65,11 +65,11 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         Some(text) => text.parse().context("seconds, then the names of targets")?,
         None => SECONDS,
     };
-    let folder = root().join("fuzz");
+    let dir = root().join("fuzz");
     let target = crate::cargo::target_dir().join("fuzz");
     let mut names: Vec<String> = words.iter().skip(1).map(|&word| word.to_owned()).collect();
     if names.is_empty() {
-        let corpora = std::fs::read_dir(folder.join("corpus"))?;
+        let corpora = std::fs::read_dir(dir.join("corpus"))?;
         let name = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
         names = corpora.map(|entry| Ok(name(entry?))).collect::<Result<_>>()?;
         names.sort();
@@ -81,7 +81,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         std::fs::create_dir_all(&failures)?;
         let mut fuzz = Command::new(build(&target, LUA_TARGETS.contains(&name.as_str()))?);
         // libFuzzer writes new inputs to the first directory.
-        fuzz.env("OCHRE_FUZZ", &name).arg(&found).arg(folder.join("corpus").join(&name)).args([
+        fuzz.env("OCHRE_FUZZ", &name).arg(&found).arg(dir.join("corpus").join(&name)).args([
             format!("-max_total_time={seconds}"),
             format!("-artifact_prefix={}/", failures.display()),
             format!("-timeout={HANG_S}"),

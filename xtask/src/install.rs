@@ -132,7 +132,7 @@ pub(crate) fn peers_bin() -> Result<PathBuf> {
 /// Finds a program in PATH.
 pub(crate) fn in_path(program: &str) -> Option<PathBuf> {
     let paths = std::env::var_os("PATH")?;
-    std::env::split_paths(&paths).map(|folder| folder.join(program)).find(|path| path.is_file())
+    std::env::split_paths(&paths).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 fn missing_packages(programs: &[(&str, &'static str)]) -> Vec<&'static str> {

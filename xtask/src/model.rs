@@ -42,12 +42,12 @@ pub(crate) fn check(tally: &mut Tally) -> Result<()> {
 /// Builds and runs the verifier, and returns its report.
 fn search(options: &str) -> Result<String> {
     println!("spin {options}");
-    let folder = cargo::target_dir().join("model");
-    std::fs::create_dir_all(&folder)?;
-    std::fs::copy(root().join(MODEL), folder.join("sync.pml"))?;
+    let dir = cargo::target_dir().join("model");
+    std::fs::create_dir_all(&dir)?;
+    std::fs::copy(root().join(MODEL), dir.join("sync.pml"))?;
     let script = format!(
         "spin {options} -a sync.pml && cc -O1 -w -DSAFETY -DNOREDUCE -DMEMLIM=3500 -o pan pan.c \
          && ./pan -w24 -m100000"
     );
-    output_of(Command::new("sh").args(["-c", &script]).current_dir(folder))
+    output_of(Command::new("sh").args(["-c", &script]).current_dir(dir))
 }

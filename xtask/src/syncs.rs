@@ -5,13 +5,13 @@ use anyhow::Result;
 use crate::{root, tidy};
 
 /// The directories whose code stores data.
-const FOLDERS: [&str; 3] = ["crates/disk/src", "crates/server/src", "crates/backup/src"];
+const DIRS: [&str; 3] = ["crates/disk/src", "crates/server/src", "crates/backup/src"];
 
 /// The place of each call of `File::sync` and `sync_directory`, as `FILE:LINE`.
 pub(crate) fn calls() -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for folder in FOLDERS {
-        for path in tidy::sources(&root().join(folder))? {
+    for dir in DIRS {
+        for path in tidy::sources(&root().join(dir))? {
             let name = path.strip_prefix(root())?.display().to_string();
             if name.contains("/test") {
                 continue;

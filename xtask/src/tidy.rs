@@ -129,10 +129,10 @@ pub(crate) fn run() -> Result<()> {
 /// Compares each crate's dependencies with the table.
 fn edges() -> Result<Vec<String>> {
     let mut complaints = Vec::new();
-    for folder in std::fs::read_dir(root().join("crates"))? {
-        let folder = folder?.path();
-        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let manifest = folder.join("Cargo.toml");
+    for dir in std::fs::read_dir(root().join("crates"))? {
+        let dir = dir?.path();
+        let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let manifest = dir.join("Cargo.toml");
         let text = std::fs::read_to_string(&manifest)
             .with_context(|| format!("reading {}", manifest.display()))?;
         let Some((_, allowed)) = EDGES.iter().find(|(known, _)| *known == name) else {
@@ -164,10 +164,10 @@ fn imports(manifest: &str) -> Vec<String> {
     names
 }
 
-/// The Rust files under `folder`.
-pub(crate) fn sources(folder: &Path) -> Result<Vec<PathBuf>> {
+/// The Rust files under `dir`.
+pub(crate) fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if path.is_dir() {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 /// Similar denials within this many milliseconds are merged into one entry.
 const GROUPED_MS: i64 = 60_000;
 /// Number of recent entries searched for one to merge with.
-const LOOKED_AT: usize = 10;
+const MERGE_WINDOW: usize = 10;
 
 /// The kind of denied access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Log {
                 && old.username == new.username
                 && (new.updated_ms - old.updated_ms).abs() <= GROUPED_MS
         };
-        let at = self.entries.iter().take(LOOKED_AT).position(like);
+        let at = self.entries.iter().take(MERGE_WINDOW).position(like);
         match at.and_then(|at| self.entries.remove(at)) {
             Some(old) => {
                 new.count = old.count + 1;

@@ -118,7 +118,7 @@ impl Verdict {
 pub fn verify(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Verdict> {
     let mut check = Check::new(span.clone());
     let stop = check.walk(Walk::new(section(file, span.clone())?, Vec::new(), span.start))?;
-    let (good, tail) = check.judge(file, &stop)?;
+    let (good, tail) = check.classify_tail(file, &stop)?;
     let mut sealer = Sealer { length: check.sealed_length, ..Sealer::default() };
     let mut unsealed = BufReader::with_capacity(BUFFER, section(file, check.sealed..good)?);
     while let bytes @ [_, ..] = unsealed.fill_buf()? {
@@ -261,14 +261,14 @@ impl Check {
     }
 
     /// Decides where the usable records end, and why.
-    fn judge(&self, file: &mut (impl Read + Seek), stop: &Stop) -> io::Result<(u64, Tail)> {
+    fn classify_tail(&self, file: &mut (impl Read + Seek), stop: &Stop) -> io::Result<(u64, Tail)> {
         if stop.good < self.sealed {
             let why = format!("the transaction at offset {} has no EXEC", stop.good);
             return Ok((stop.good, Tail::Damaged(why)));
         }
 
         if let Some(later) = self.later_seals(file)? {
-            return self.judge_sealed(file, stop, &later);
+            return self.classify_sealed_tail(file, stop, &later);
         }
 
         if let Step::Note(_) = stop.step {
@@ -302,7 +302,7 @@ impl Check {
     }
 
     /// Decides whether an invalid write is torn or damaged, given the checksum lines after it.
-    fn judge_sealed(
+    fn classify_sealed_tail(
         &self,
         file: &mut (impl Read + Seek),
         stop: &Stop,

@@ -225,9 +225,9 @@ mod tests {
     use std::path::PathBuf;
     use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-    struct Folder(PathBuf);
+    struct TempDir(PathBuf);
 
-    impl Folder {
+    impl TempDir {
         fn new() -> Self {
             static COUNT: AtomicU32 = AtomicU32::new(0);
             let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -238,7 +238,7 @@ mod tests {
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TempDir {
         fn drop(&mut self) {
             drop(std::fs::remove_dir_all(&self.0));
         }
@@ -248,8 +248,8 @@ mod tests {
 
     #[test]
     fn uploads_can_be_read_back_and_only_backups_are_listed() {
-        let folder = Folder::new();
-        let url = format!("file://{}/deep/er", folder.0.display());
+        let dir = TempDir::new();
+        let url = format!("file://{}/deep/er", dir.0.display());
         let destination = Destination::open(&url, &GO_ON).unwrap();
         assert_eq!(destination.list().unwrap(), []);
         let names: Vec<String> =
@@ -257,7 +257,7 @@ mod tests {
         // Test files of one part, exactly two parts, and more than two.
         for (name, bytes) in names.iter().zip([10, 2 * PART_BYTES, 2 * PART_BYTES + 5]) {
             let content: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
-            let file = folder.0.join("file");
+            let file = dir.0.join("file");
             std::fs::write(&file, &content).unwrap();
             let sent = destination.send(&file, name).unwrap();
             assert_eq!((sent.bytes, sent.sum), (bytes, Crc64::of(&content)));
@@ -267,16 +267,16 @@ mod tests {
             object.read_to_end(&mut back).unwrap();
             assert!(back == content, "{name}");
         }
-        std::fs::write(folder.0.join("deep/er/foreign.rdb"), "x").unwrap();
-        std::fs::write(folder.0.join(format!("deep/er/{}.tmp", names[0])), "x").unwrap();
-        std::fs::create_dir(folder.0.join("deep/er/folder")).unwrap();
+        std::fs::write(dir.0.join("deep/er/foreign.rdb"), "x").unwrap();
+        std::fs::write(dir.0.join(format!("deep/er/{}.tmp", names[0])), "x").unwrap();
+        std::fs::create_dir(dir.0.join("deep/er/directory")).unwrap();
         let found = destination.list().unwrap();
         let times: Vec<i64> = found.iter().map(|found| found.at_s).collect();
         assert_eq!(times, [3000, 2000, 1000]);
         destination.remove(&found[1].name).unwrap();
         destination.remove(&names[0]).unwrap();
         assert_eq!(destination.list().unwrap(), found[..1]);
-        assert!(folder.0.join("deep/er/foreign.rdb").exists());
+        assert!(dir.0.join("deep/er/foreign.rdb").exists());
         assert!(destination.read_itself().unwrap().is_none());
         let itself = Destination::open(&destination.url_of(&names[1]), &GO_ON).unwrap();
         assert_eq!(itself.read_itself().unwrap().unwrap().size(), 2 * PART_BYTES);
@@ -284,23 +284,23 @@ mod tests {
 
     #[test]
     fn reading_a_missing_or_changing_backup_fails() {
-        let folder = Folder::new();
-        let url = format!("file://{}", folder.0.display());
+        let dir = TempDir::new();
+        let url = format!("file://{}", dir.0.display());
         let destination = Destination::open(&url, &GO_ON).unwrap();
         let missing = destination.read("ochre-0").unwrap_err();
         assert!(matches!(missing, Error::Store { missing: true, .. }), "{missing}");
-        assert!(destination.send(&folder.0.join("no"), "ochre-0").is_err());
-        std::fs::write(folder.0.join("a"), vec![1; PART_BYTES as usize + 10]).unwrap();
+        assert!(destination.send(&dir.0.join("no"), "ochre-0").is_err());
+        std::fs::write(dir.0.join("a"), vec![1; PART_BYTES as usize + 10]).unwrap();
         let mut object = destination.read("a").unwrap();
         object.read_exact(&mut vec![0; PART_BYTES as usize]).unwrap();
-        std::fs::write(folder.0.join("a"), vec![2; PART_BYTES as usize + 11]).unwrap();
+        std::fs::write(dir.0.join("a"), vec![2; PART_BYTES as usize + 11]).unwrap();
         assert!(object.read_exact(&mut [0; 10]).is_err());
     }
 
     #[test]
     fn a_shutdown_interrupts_an_operation() {
-        let folder = Folder::new();
-        let url = format!("file://{}", folder.0.display());
+        let dir = TempDir::new();
+        let url = format!("file://{}", dir.0.display());
         let stopping = AtomicBool::new(false);
         let stop = || stopping.load(Ordering::Relaxed);
         let destination = Destination::open(&url, &stop).unwrap();
@@ -311,9 +311,9 @@ mod tests {
 
     #[test]
     fn an_unfinished_backup_leaves_no_file() {
-        let folder = Folder::new();
-        let file = folder.0.join("file");
-        let backups = folder.0.join("backups");
+        let dir = TempDir::new();
+        let file = dir.0.join("file");
+        let backups = dir.0.join("backups");
         std::fs::write(&file, "content").unwrap();
         // Stop as soon as the temporary file exists.
         let stop = || backups.join("a.tmp").exists();
@@ -335,10 +335,12 @@ mod tests {
 
     #[test]
     fn other_urls_are_refused_by_name() {
-        for url in ["", "/folder", "ftp://host/x", "https://example.org/x", "memory:///", "s3://"] {
+        for url in
+            ["", "/directory", "ftp://host/x", "https://example.org/x", "memory:///", "s3://"]
+        {
             let error = Destination::open(url, &GO_ON).unwrap_err().to_string();
             assert!(error.starts_with(&format!("'{url}' is no destination")), "{error}");
         }
-        assert!(Destination::open("file:///no/such/folder", &GO_ON).is_ok());
+        assert!(Destination::open("file:///no/such/directory", &GO_ON).is_ok());
     }
 }

@@ -112,7 +112,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
         let Some(last) = &mut star else {
             return false;
         };
-        if !crate::token::goes_on(text_at.saturating_sub(last.tried) / 8) {
+        if !crate::token::should_continue(text_at.saturating_sub(last.tried) / 8) {
             return false;
         }
 

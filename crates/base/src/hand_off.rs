@@ -60,7 +60,7 @@ impl<T> HandOffSlot<T> {
     }
 
     /// The park count, and whether the value is currently parked.
-    pub fn look(&self) -> (u64, bool) {
+    pub fn status(&self) -> (u64, bool) {
         let state = self.lock();
         (state.runs, state.is_parked)
     }
@@ -88,7 +88,7 @@ mod tests {
         let mut mine = vec![1];
         let mut other = Vec::new();
         slot.park(&mut mine);
-        assert!(mine.is_empty() && slot.look() == (1, true));
+        assert!(mine.is_empty() && slot.status() == (1, true));
         assert!(slot.take_back(&mut mine, 0) && mine == [1]);
         assert_eq!(slot.take_over(&mut other, 1), None, "it does not lie here");
         slot.park(&mut mine);

@@ -164,7 +164,7 @@ impl Working {
     /// Transfers `bytes` of this span's net allocation to the enclosing span, if any. That span
     /// will account for them or free them.
     #[inline]
-    pub fn pass_on(&mut self, bytes: i64) {
+    pub fn transfer_to_parent(&mut self, bytes: i64) {
         if let Some(outer) = &mut self.outer {
             *outer += bytes;
             HELD_BACK.set(HELD_BACK.get().map(|held| held - bytes));
@@ -339,7 +339,7 @@ mod tests {
         add(500 + 30 + 7);
         assert_eq!(counted(), before);
         sub(500);
-        inner.pass_on(30);
+        inner.transfer_to_parent(30);
         drop(inner);
         assert_eq!(counted(), before + 7);
         let declared = Uncounted::new(1030);

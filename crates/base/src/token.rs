@@ -5,9 +5,9 @@
 //! and needs no parameter for that.
 //!
 //! - **A read** runs inside [`stoppable`]. Once it has a reason to stop, its loops may end early
-//!   ([`goes_on`]), and `stoppable` discards the incomplete result.
+//!   ([`should_continue`]), and `stoppable` discards the incomplete result.
 //! - **A write** is stopped only by its budget, and only where it asks ([`check`], [`reserve`]). It
-//!   must ask before its first change. `goes_on` is always true for it.
+//!   must ask before its first change. `should_continue` is always true for it.
 //!
 //! The budget limits the thread's net allocation since [`Budget::begin`]. Its memory comes from the
 //! [`pool`]. The command's [`Phase`] decides what happens when either runs out.
@@ -45,7 +45,7 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
     fn now_ns(&self) -> u64;
 
     /// The reason to stop a read that has run for about `elapsed_ns`, if there is one.
-    fn look(&self, elapsed_ns: u64) -> Option<Stop>;
+    fn poll(&self, elapsed_ns: u64) -> Option<Stop>;
 }
 
 /// The progress of a command, script or transaction. A later phase has a stronger claim to memory.
@@ -94,7 +94,7 @@ thread_local! {
     static DEADLINE_NS: Cell<u64> = const { Cell::new(u64::MAX) };
     static WATCH: RefCell<Option<Arc<dyn Watch>>> = const { RefCell::new(None) };
     /// The time at which the command first polled its `Watch`, in nanoseconds.
-    static FIRST_LOOK_NS: Cell<Option<u64>> = const { Cell::new(None) };
+    static FIRST_POLL_NS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 #[inline]
@@ -318,13 +318,13 @@ pub fn spend(steps: usize) -> Result<(), Stop> {
             STEPS_LEFT.set(left);
             Ok(())
         }
-        None => look(),
+        None => poll(),
     }
 }
 
 /// Counts `steps` of work. Returns false if a read has stopped, so that its result will be discarded.
 #[inline]
-pub fn goes_on(steps: usize) -> bool {
+pub fn should_continue(steps: usize) -> bool {
     !IS_STOPPABLE.get() || spend(steps).is_ok()
 }
 
@@ -337,7 +337,7 @@ pub fn is_stoppable() -> bool {
 /// Checks the deadline and polls the `Watch` immediately, such as before a long step. Fails if the
 /// command must stop.
 #[cold]
-pub fn look() -> Result<(), Stop> {
+pub fn poll() -> Result<(), Stop> {
     STEPS_LEFT.set(STEPS);
     if !IS_STOPPABLE.get() {
         return Ok(());
@@ -349,10 +349,10 @@ pub fn look() -> Result<(), Stop> {
     let reason = WATCH.with_borrow(|watch| {
         let watch = watch.as_ref()?;
         let now_ns = watch.now_ns();
-        let first_ns = FIRST_LOOK_NS.get().unwrap_or(now_ns);
-        FIRST_LOOK_NS.set(Some(first_ns));
+        let first_ns = FIRST_POLL_NS.get().unwrap_or(now_ns);
+        FIRST_POLL_NS.set(Some(first_ns));
         let elapsed_ns = now_ns.saturating_sub(first_ns);
-        watch.look(elapsed_ns).or((now_ns > DEADLINE_NS.get()).then_some(Stop::Deadline))
+        watch.poll(elapsed_ns).or((now_ns > DEADLINE_NS.get()).then_some(Stop::Deadline))
     });
     STOPPED.get().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
 }
@@ -393,7 +393,7 @@ impl Drop for Read {
 
 /// Runs side work of a command, such as indexing, with a separate memory budget of the same size.
 /// Only that budget can stop the work.
-pub fn apart<R>(work: impl FnOnce() -> R) -> R {
+pub fn with_separate_budget<R>(work: impl FnOnce() -> R) -> R {
     let outer = ACCOUNT.get();
     set_limit(outer.limit.saturating_add(spent()));
     advance(Phase::Running);
@@ -417,7 +417,7 @@ pub struct Watched(());
 impl Watched {
     /// Installs the watch of one command.
     pub fn by(watch: Arc<dyn Watch>) -> Self {
-        FIRST_LOOK_NS.set(None);
+        FIRST_POLL_NS.set(None);
         let old = WATCH.replace(Some(watch));
         debug_assert!(old.is_none(), "a command has one watch");
         Self(())
@@ -477,13 +477,13 @@ mod tests {
             self.0.fetch_add(1_000_000, Ordering::Relaxed)
         }
 
-        fn look(&self, elapsed_ns: u64) -> Option<Stop> {
+        fn poll(&self, elapsed_ns: u64) -> Option<Stop> {
             (elapsed_ns > 1_000_000_000).then_some(Stop::Abandoned)
         }
     }
 
     fn work_until_stopped() {
-        while goes_on(STEPS) {}
+        while should_continue(STEPS) {}
     }
 
     #[test]
@@ -491,13 +491,13 @@ mod tests {
         let _budget = Budget::begin(1000);
         assert_eq!(reserve(1001), Err(Stop::Budget));
         assert_eq!(reserve(1000), Ok(()));
-        assert!(goes_on(1));
+        assert!(should_continue(1));
         let read = stoppable(|| {
-            assert!(!has_room(1001) && goes_on(1));
+            assert!(!has_room(1001) && should_continue(1));
             assert_eq!(reserve(1001), Err(Stop::Budget));
-            assert!(!goes_on(1));
-            assert_eq!(apart(check), Ok(()));
-            assert!(!goes_on(1));
+            assert!(!should_continue(1));
+            assert_eq!(with_separate_budget(check), Ok(()));
+            assert!(!should_continue(1));
         });
         assert_eq!(read, Err(Stop::Budget));
         assert_eq!(stoppable(|| 7), Ok(7));
@@ -529,7 +529,7 @@ mod tests {
             let deadline = Deadline::after_ms(5);
             work_until_stopped();
             assert!(deadline.end());
-            assert!(goes_on(1));
+            assert!(should_continue(1));
             work_until_stopped();
         });
         assert_eq!(read, Err(Stop::Abandoned));

@@ -76,7 +76,7 @@ fn a_parked_value_has_one_owner_at_a_time() {
                 shuttle::thread::spawn(move || {
                     let mut steps = Vec::new();
                     for _ in 0..5 {
-                        let (run, is_parked) = slot.look();
+                        let (run, is_parked) = slot.status();
                         if is_parked && let Some(owner) = slot.take_over(&mut steps, run) {
                             return work(&slot, steps, owner);
                         }

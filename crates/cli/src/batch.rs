@@ -241,7 +241,7 @@ impl<'a> Batch<'a> {
     /// Prints the messages of subscriptions until standard input has something.
     fn await_input(&mut self, input: &Lines) -> Result<()> {
         let shows_notice =
-            self.printer.options.style.format != Format::Raw && out::is_for_a_person();
+            self.printer.options.style.format != Format::Raw && out::is_interactive();
         while self.session.is_subscribed() {
             while self.session.listen(Duration::ZERO, &mut self.printer)? {}
             if input.has_line() {

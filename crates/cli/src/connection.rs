@@ -21,7 +21,7 @@ pub struct Connection {
     pub client: Client,
     address: String,
     /// The longest silence while a reply is awaited; `None` for no limit.
-    pub patience: Option<Duration>,
+    pub read_timeout: Option<Duration>,
 }
 
 /// The fields of INFO.
@@ -59,7 +59,7 @@ pub fn broken(error: io::Error) -> anyhow::Error {
 
 impl Connection {
     pub(crate) fn new(client: Client, target: &Target) -> Connection {
-        Connection { client, address: target.address(), patience: target.patience }
+        Connection { client, address: target.address(), read_timeout: target.read_timeout }
     }
 
     /// Sends a command without waiting.
@@ -72,8 +72,8 @@ impl Connection {
     /// Reads more bytes.
     pub fn receive(&mut self) -> Result<()> {
         let started = std::time::Instant::now();
-        while !self.client.receive(self.patience.unwrap_or(STEP)).map_err(broken)? {
-            if let Some(limit) = self.patience.filter(|limit| started.elapsed() >= *limit) {
+        while !self.client.receive(self.read_timeout.unwrap_or(STEP)).map_err(broken)? {
+            if let Some(limit) = self.read_timeout.filter(|limit| started.elapsed() >= *limit) {
                 bail!("Error: {} did not answer within {limit:?}", self.address);
             }
         }

@@ -143,12 +143,12 @@ pub(crate) struct ClusterOptions {
 
 impl Options {
     pub(crate) fn parse(mut args: Arguments) -> Result<Options> {
-        let is_for_a_person = out::is_for_a_person();
+        let is_interactive = out::is_interactive();
         let mut options = Options {
             target: Target::local(),
-            style: Style::new(if is_for_a_person { Format::Standard } else { Format::Raw }),
+            style: Style::new(if is_interactive { Format::Standard } else { Format::Raw }),
             repeat: 1,
-            shows_pushes: is_for_a_person,
+            shows_pushes: is_interactive,
             pipe_timeout: Duration::from_secs(30),
             ..Options::default()
         };

@@ -1,6 +1,6 @@
 //! Standard output and standard error.
 //!
-//! Text that goes to a terminal passes [`harmless`], so that no server or value can move the cursor,
+//! Text that goes to a terminal passes [`sanitize`], so that no server or value can move the cursor,
 //! set the title or reorder a line. Only [`styled`] passes control sequences: the tool's own.
 //! A closed pipe ends the process quietly, as SIGPIPE would.
 
@@ -42,11 +42,11 @@ macro_rules! warn {
 
 /// Writes to standard output.
 pub fn write(bytes: &[u8]) {
-    if *IS_TERMINAL { styled(&harmless(bytes)) } else { emit(bytes) }
+    if *IS_TERMINAL { styled(&sanitize(bytes)) } else { emit(bytes) }
 }
 
 /// Writes text with the tool's own control sequences. Untrusted parts of `text` must be
-/// [`harmless`].
+/// [`sanitize`].
 pub fn styled(text: &str) {
     emit(text.as_bytes());
 }
@@ -67,7 +67,7 @@ fn emit(bytes: &[u8]) {
 /// Writes to standard error.
 pub fn write_error(bytes: &[u8]) {
     let mut stderr = io::stderr().lock();
-    let text = stderr.is_terminal().then(|| harmless(bytes));
+    let text = stderr.is_terminal().then(|| sanitize(bytes));
     // There is no other place to report a failure to.
     drop(stderr.write_all(text.as_ref().map_or(bytes, String::as_bytes)));
 }
@@ -82,7 +82,7 @@ pub fn is_printable(character: char) -> bool {
 }
 
 /// Escapes everything but text, tabs and line ends as `\xHH`.
-pub fn harmless(bytes: &[u8]) -> String {
+pub fn sanitize(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         let mut characters = chunk.valid().chars().peekable();
@@ -99,9 +99,9 @@ pub fn harmless(bytes: &[u8]) -> String {
     text
 }
 
-/// Like [`harmless`], for a text that must stay within one line.
-pub(crate) fn harmless_line(bytes: &[u8]) -> String {
-    harmless(bytes).replace(['\n', '\t'], " ")
+/// Like [`sanitize`], for a text that must stay within one line.
+pub(crate) fn sanitize_line(bytes: &[u8]) -> String {
+    sanitize(bytes).replace(['\n', '\t'], " ")
 }
 
 /// Appends each byte as `\xHH`.
@@ -114,7 +114,7 @@ pub(crate) fn escape(bytes: &[u8], text: &mut String) {
 
 /// Whether output is formatted for a person. The test suites of Redis and Valkey force this with
 /// `FAKETTY`.
-pub(crate) fn is_for_a_person() -> bool {
+pub(crate) fn is_interactive() -> bool {
     *IS_TERMINAL || std::env::var_os("FAKETTY").is_some()
 }
 
@@ -183,6 +183,6 @@ mod tests {
     fn control_sequences_are_escaped_and_text_is_not() {
         let hostile = ["\x1b]0;x\x07 a\rb\r\n\u{9b}\u{202e}\t中文".as_bytes(), b"\xff"].concat();
         let expected = "\\x1b]0;x\\x07 a\\x0db\n\\xc2\\x9b\\xe2\\x80\\xae\t中文\\xff";
-        assert_eq!(harmless(&hostile), expected);
+        assert_eq!(sanitize(&hostile), expected);
     }
 }

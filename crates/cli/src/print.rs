@@ -8,7 +8,7 @@ use nu_ansi_term::Color;
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
 use ochre_resp::parse::Value;
 
-use crate::out::{self, harmless, is_printable};
+use crate::out::{self, is_printable, sanitize};
 use crate::words::{Word, begins, text};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Style {
         let mut bytes = Vec::new();
         if VERBATIM.iter().any(|words| begins(command, words)) {
             self.raw(reply, &mut bytes);
-            return if self.has_colors { harmless(&bytes).into() } else { bytes };
+            return if self.has_colors { sanitize(&bytes).into() } else { bytes };
         }
         match self.format {
             Format::Standard => self.standard(reply, "", &mut bytes),
@@ -97,7 +97,7 @@ impl Style {
             {
                 let keys = keys
                     .iter()
-                    .map(|key| format!("'{}'", harmless(key.bytes().unwrap_or_default())));
+                    .map(|key| format!("'{}'", sanitize(key.bytes().unwrap_or_default())));
                 format!("-> invalidate: {}\n", Vec::from_iter(keys).join(", ")).into()
             }
             _ => self.reply(&[], push),
@@ -147,7 +147,7 @@ impl Style {
 
         if self.has_colors {
             out.extend(
-                color.paint(harmless(&[head.as_bytes(), body].concat())).to_string().bytes(),
+                color.paint(sanitize(&[head.as_bytes(), body].concat())).to_string().bytes(),
             );
         } else {
             out.extend(head.as_bytes().iter().chain(body));
@@ -158,9 +158,9 @@ impl Style {
     fn string(&self, bytes: &[u8], indent: &str) -> String {
         if self.indents_json
             && let Ok(json) = str::from_utf8(bytes)
-            && let Some(laid_out) = indented(json, indent)
+            && let Some(pretty) = indented(json, indent)
         {
-            return laid_out;
+            return pretty;
         }
         quote(bytes, self.shows_text)
     }
@@ -314,7 +314,7 @@ pub(crate) fn quote(bytes: &[u8], shows_text: bool) -> String {
 
 /// Lays out a JSON object or array on several lines. Returns `None` if its brackets do not match.
 fn indented(json: &str, indent: &str) -> Option<String> {
-    let mut laid_out = String::new();
+    let mut pretty = String::new();
     let mut depth = 0usize;
     let mut in_string = false;
     let mut characters = json.trim().chars().peekable();
@@ -325,31 +325,31 @@ fn indented(json: &str, indent: &str) -> Option<String> {
     let line = |depth: usize| format!("\n{indent}{}", "  ".repeat(depth.min(40)));
     while let Some(character) = characters.next() {
         match character {
-            '\\' if in_string => laid_out.extend([character, characters.next()?]),
+            '\\' if in_string => pretty.extend([character, characters.next()?]),
             _ if in_string || character == '"' => {
                 in_string ^= character == '"';
-                laid_out.push(character);
+                pretty.push(character);
             }
             '{' | '[' => match characters.next_if(|next| matches!(next, '}' | ']')) {
-                Some(close) => laid_out.extend([character, close]),
+                Some(close) => pretty.extend([character, close]),
                 None => {
                     depth += 1;
-                    laid_out += &format!("{character}{}", line(depth));
+                    pretty += &format!("{character}{}", line(depth));
                 }
             },
             '}' | ']' => {
                 depth = depth.checked_sub(1)?;
-                laid_out += &format!("{}{character}", line(depth));
+                pretty += &format!("{}{character}", line(depth));
             }
             _ if depth == 0 => return None,
-            ',' => laid_out += &format!(",{}", line(depth)),
-            ':' => laid_out += ": ",
+            ',' => pretty += &format!(",{}", line(depth)),
+            ':' => pretty += ": ",
             _ if character.is_whitespace() => {}
-            _ => laid_out.push(character),
+            _ => pretty.push(character),
         }
     }
 
-    (depth == 0 && !in_string).then_some(laid_out)
+    (depth == 0 && !in_string).then_some(pretty)
 }
 
 #[cfg(test)]

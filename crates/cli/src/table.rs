@@ -16,7 +16,7 @@ use std::sync::LazyLock;
 use ochre_resp::parse::Value;
 
 use crate::connection::{field, pairs, string};
-use crate::out::harmless_line;
+use crate::out::sanitize_line;
 use crate::words::{Word, text};
 
 /// Ochre's commands, directives and ACL categories.
@@ -195,7 +195,7 @@ impl Table {
 
 /// A string of a reply as one harmless line.
 fn line(reply: Option<&Value>) -> String {
-    harmless_line(reply.map(string).unwrap_or_default().as_bytes())
+    sanitize_line(reply.map(string).unwrap_or_default().as_bytes())
 }
 
 fn arguments(doc: &Value) -> Vec<Argument> {

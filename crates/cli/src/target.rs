@@ -124,7 +124,7 @@ pub struct Target {
     /// The time limit for connecting; `None` for the system's.
     pub timeout: Option<Duration>,
     /// The longest silence while a reply is awaited; `None` for no limit.
-    pub patience: Option<Duration>,
+    pub read_timeout: Option<Duration>,
     prefers_ipv6: Option<bool>,
     uses_mptcp: bool,
     uses_tls: bool,
@@ -306,10 +306,10 @@ impl Target {
             let limit = self.timeout.unwrap_or(HANDSHAKE_MAX);
             let started = std::time::Instant::now();
             stream.socket().set_read_timeout(Some(limit))?;
-            let look = || {
+            let check_timeout = || {
                 if started.elapsed() < limit { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
             };
-            stream.shake_hands::<io::Error>(look).map_err(|error| {
+            stream.drive_handshake::<io::Error>(check_timeout).map_err(|error| {
                 let why = if is_silence(&error) {
                     "no answer. Does the port use TLS?".into()
                 } else {

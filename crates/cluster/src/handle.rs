@@ -184,7 +184,7 @@ pub trait Server: Send {
 
     /// Blocks until earlier writes are as durable as they must be before a reply, because a
     /// published message may reveal them.
-    fn secure_writes(&mut self) {}
+    fn flush_writes(&mut self) {}
 
     /// Stops replicating and accepts writes, keeping the data.
     fn lead(&mut self);

@@ -39,7 +39,7 @@ pub struct Env<'a> {
     /// The replication log.
     pub log: &'a ReplicationLog,
     /// The lazy-free queue for large values.
-    pub bin: &'a LazyFree,
+    pub lazy_free: &'a LazyFree,
     /// Size thresholds at which collections change their encoding.
     pub limits: &'a Limits,
     /// The LRU/LFU access clock.
@@ -53,7 +53,7 @@ pub struct Env<'a> {
     /// delete.
     pub keeps_expired: bool,
     /// The command comes from the primary's stream or from a file.
-    pub is_obeyed: bool,
+    pub is_replayed: bool,
     /// Number of databases.
     pub databases: DbIndex,
     /// Maximum string length in bytes (`proto-max-bulk-len`).
@@ -86,7 +86,7 @@ pub struct Env<'a> {
 impl Env<'_> {
     /// Whether the command comes from a log: the primary's stream, a file, or an import.
     pub fn is_replay(&self) -> bool {
-        self.is_obeyed || self.expiry_now == 0
+        self.is_replayed || self.expiry_now == 0
     }
 
     /// The servers that may read a DUMP payload.
@@ -212,7 +212,7 @@ impl<'a> Data<'a> {
         let env = self.env;
         let db = self.locked.db_mut(self.db, key);
         let Some(entry_ref) = db.find(key) else { return false };
-        env.bin.free(db.remove(entry_ref));
+        env.lazy_free.free(db.remove(entry_ref));
         if env.log.is_on() {
             self.work.effects.push_expired(env.log, self.db, key.name);
         }
@@ -227,13 +227,13 @@ impl<'a> Data<'a> {
             }
             self.work.pushes().stale.push((key.name.to_vec(), readers));
         }
-        self.tell_blocked_and_watching(key);
+        self.notify_blocked_and_watching(key);
         true
     }
 
     /// Finds a live key for reading. Counts a hit or miss and updates the access clock.
     #[inline]
-    pub fn look(&mut self, key: Key<'_>) -> Option<EntryRef> {
+    pub fn lookup_read(&mut self, key: Key<'_>) -> Option<EntryRef> {
         let Some(entry_ref) = self.find(key) else {
             self.missed(key);
             return None;
@@ -284,7 +284,7 @@ impl<'a> Data<'a> {
     /// Reads the string at `key`. Returns `None` if absent, or WRONGTYPE for another type. O(1).
     #[inline]
     pub fn text(&mut self, key: Key<'_>) -> Result<Option<Text<'_>>> {
-        let Some(entry_ref) = self.look(key) else {
+        let Some(entry_ref) = self.lookup_read(key) else {
             return Ok(None);
         };
         let db = self.locked.db(self.db, key);
@@ -301,7 +301,7 @@ impl<'a> Data<'a> {
     /// Reads a key's value. Counts a hit or miss and updates the access clock.
     #[inline]
     pub fn stored(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
-        let entry_ref = self.look(key)?;
+        let entry_ref = self.lookup_read(key)?;
         let db = self.locked.db(self.db, key);
         Some(db.stored(&db.entry(entry_ref)))
     }
@@ -314,7 +314,7 @@ impl<'a> Data<'a> {
     }
 
     /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
-    /// [`Data::look`] on all of them first: only that call deletes expired keys, counts hits and
+    /// [`Data::lookup_read`] on all of them first: only that call deletes expired keys, counts hits and
     /// updates clocks. An expired key counts as absent.
     pub fn view(&self, key: Key<'_>) -> Option<Stored<'_>> {
         let db = self.locked.db(self.db, key);
@@ -361,7 +361,7 @@ impl<'a> Data<'a> {
                 Ok(Some((result, Left::Changed)))
             }
             Edited::Emptied(old) => {
-                self.env.bin.free(old);
+                self.env.lazy_free.free(old);
                 Ok(Some((result, Left::Nothing)))
             }
         }
@@ -395,7 +395,7 @@ impl<'a> Data<'a> {
 
         let old = db.put(key, entry_ref, value, expiry, access);
         if old.is_some() {
-            self.env.bin.free(old);
+            self.env.lazy_free.free(old);
         }
         if entry_ref.is_none() {
             self.announce(key, Class::New, "new");
@@ -412,7 +412,7 @@ impl<'a> Data<'a> {
         let entry_ref = self.find(key)?;
         let old = self.locked.db_mut(self.db, key).remove(entry_ref);
         let bytes = old.as_ref().map_or(0, Value::heap_bytes);
-        self.env.bin.free(old);
+        self.env.lazy_free.free(old);
         Some(bytes)
     }
 
@@ -434,12 +434,12 @@ impl<'a> Data<'a> {
     pub fn changed_by(&mut self, elements: usize, key: Key<'_>, class: Class, event: &'static str) {
         // The count also decides whether the command is logged.
         self.work.counts.dirty += elements.max(1) as u64;
-        self.tell(key, class, event);
+        self.notify(key, class, event);
     }
 
     /// Reports a change invisible to reads, such as to a consumer group. Like [`Data::changed`],
     /// but does not trigger WATCH or invalidate client caches.
-    pub fn changed_aside(&mut self, key: Key<'_>, class: Class, event: &'static str) {
+    pub fn changed_metadata(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         self.changed_quietly(key, 1);
         self.announce(key, class, event);
         if self.locked.shard(key.hash).is_awaited(self.db, key.name) {
@@ -457,12 +457,12 @@ impl<'a> Data<'a> {
 
     /// Notifies watching, blocked and tracking clients and event subscribers of a change.
     #[inline]
-    pub fn tell(&mut self, key: Key<'_>, class: Class, event: &'static str) {
+    pub fn notify(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         if !self.env.interest.is_none() {
             self.publish(key, class, event);
         }
         if !self.locked.shard(key.hash).is_unobserved(self.db, key.name) {
-            self.tell_observers(key);
+            self.notify_observers(key);
         }
     }
 
@@ -484,7 +484,7 @@ impl<'a> Data<'a> {
 
     /// Emits an event with its affected subkeys, such as hash fields.
     #[inline]
-    pub fn tell_parts<'p>(
+    pub fn notify_subkeys<'p>(
         &mut self,
         key: Key<'_>,
         class: Class,
@@ -512,16 +512,16 @@ impl<'a> Data<'a> {
 
     /// Notifies the clients that watch, track or are blocked on a changed key.
     #[cold]
-    fn tell_observers(&mut self, key: Key<'_>) {
+    fn notify_observers(&mut self, key: Key<'_>) {
         let readers = self.locked.shard_mut(key.hash).take_readers(key.name);
         if !readers.is_empty() {
             self.work.pushes().stale.push((key.name.to_vec(), readers));
         }
-        self.tell_blocked_and_watching(key);
+        self.notify_blocked_and_watching(key);
     }
 
     /// Notifies the clients that watch or are blocked on a changed key.
-    pub fn tell_blocked_and_watching(&mut self, key: Key<'_>) {
+    pub fn notify_blocked_and_watching(&mut self, key: Key<'_>) {
         let shard = self.locked.shard(key.hash);
         shard.mark_changed(self.db, key.name);
         if shard.is_awaited(self.db, key.name) {

@@ -123,7 +123,7 @@ pub trait Service: Any + Send + Sync {
     fn is_ready_for_script(&self, source: &[u8], args: &[&[u8]]) -> bool;
 
     /// The service's figures for INFO, by name. Waits for no command.
-    fn figures(&self) -> Vec<(&'static str, u64)>;
+    fn info_fields(&self) -> Vec<(&'static str, u64)>;
 }
 
 /// The start of the names of the aux fields that services save.

@@ -30,6 +30,6 @@ pub mod value;
 pub use directive::{Directive, Kind, Status};
 pub use ochre_base::compat::{Compat, VALKEY};
 pub use snapshot::Settings;
-pub use store::{Config, Surroundings};
+pub use store::{Config, Environment};
 pub use table::Id;
 pub use value::Value;

@@ -43,7 +43,7 @@ pub trait Files {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The names in a directory, in any order.
-    fn list(&self, folder: &Path) -> io::Result<Vec<OsString>>;
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>>;
 }
 
 /// The parts of a configuration other than directive values.
@@ -333,15 +333,15 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
         }
 
         let mut next = Vec::new();
-        for folder in &found {
-            let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
+        for dir in &found {
+            let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
             // A directory that cannot be listed holds nothing that matches.
             for name in files.list(here).unwrap_or_default() {
                 let bytes = name.as_encoded_bytes();
                 // As in a shell, a leading dot must be matched explicitly.
                 let shown = !bytes.starts_with(b".") || pattern.starts_with(b".");
                 if shown && matches(pattern, bytes, Case::Sensitive) {
-                    next.push(folder.join(&name));
+                    next.push(dir.join(&name));
                 }
             }
         }

@@ -521,7 +521,7 @@ settings! {
         /// The fsync policy of the AOF.
         pub append_sync: AppendSync = "appendfsync",
         /// Name of the AOF directory (`appenddirname`), in `dir`.
-        pub append_folder: PathBuf = { in_dir(config, get!(config, "appenddirname")) },
+        pub append_dir: PathBuf = { in_dir(config, get!(config, "appenddirname")) },
         /// Common prefix of the AOF file names.
         pub append_name: String = "appendfilename",
         /// Whether superseded AOF files are kept.

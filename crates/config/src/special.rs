@@ -256,7 +256,7 @@ pub(crate) fn parse_percentiles(words: &[&[u8]]) -> Result<Vec<f64>, Refusal> {
 }
 
 /// Shows a percentile with at most six decimals and no trailing zeros.
-pub fn show_percentile(value: f64) -> String {
+pub fn format_percentile(value: f64) -> String {
     let text = format!("{value:.6}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
@@ -329,7 +329,7 @@ mod tests {
             (100.0, "100"),
             (0.0, "0"),
         ] {
-            assert_eq!(show_percentile(value), text);
+            assert_eq!(format_percentile(value), text);
         }
     }
 

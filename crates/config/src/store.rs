@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 /// The environment that defaults depend on.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct Environment {
     /// Cores that the process may use.
     pub cores: usize,
     /// Directory in which the server was started.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 /// Upper bound on the default of `io-threads`. Beyond eight event loops, the network stack and
@@ -52,13 +52,13 @@ pub struct Config {
 
 impl Config {
     /// Creates a configuration with all default values.
-    pub fn new(surroundings: &Surroundings) -> Config {
+    pub fn new(surroundings: &Environment) -> Config {
         let mut defaults: Vec<Value> =
             Id::all().map(|id| Value::default_of(id.directive())).collect();
         let threads = surroundings.cores.clamp(1, DEFAULT_THREADS_MAX);
         defaults[id("io-threads").index()] = Value::Int(threads as i64);
-        let folder = surroundings.folder.as_os_str().as_encoded_bytes().to_vec();
-        defaults[id("dir").index()] = Value::Text(folder);
+        let dir = surroundings.dir.as_os_str().as_encoded_bytes().to_vec();
+        defaults[id("dir").index()] = Value::Text(dir);
         let (users, renames) = Default::default();
         Config { values: defaults.clone(), defaults, file: None, users, renames }
     }

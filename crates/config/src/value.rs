@@ -7,8 +7,8 @@
 use crate::directive::{Directive, Kind};
 use crate::special::{
     CLASS_NAMES, EventClasses, OutputLimit, Refusal, SavePoint, Schedule, class_of,
-    is_title_template, parse_oom_scores, parse_output_limits, parse_percentiles, parse_save,
-    show_percentile,
+    format_percentile, is_title_template, parse_oom_scores, parse_output_limits, parse_percentiles,
+    parse_save,
 };
 use ochre_base::num::parse_f64;
 use ochre_base::num::{parse_i64, parse_memory};
@@ -193,7 +193,7 @@ impl Value {
             }
             (Value::Events(classes), _) => classes.show(),
             (Value::OomScores(scores), _) => join(scores.iter().map(i64::to_string)),
-            (Value::Percentiles(values), _) => join(values.iter().map(|v| show_percentile(*v))),
+            (Value::Percentiles(values), _) => join(values.iter().map(|v| format_percentile(*v))),
             (Value::HostPort(None), _) => Vec::new(),
             (Value::HostPort(Some((host, port))), _) => {
                 [host, format!(" {port}").as_bytes()].concat()
@@ -205,7 +205,7 @@ impl Value {
     pub fn lines(&self, name: &str, kind: Kind) -> Vec<Vec<u8>> {
         let one = |rest: String| vec![format!("{name} {rest}").into_bytes()];
         match self {
-            Value::Memory(bytes) | Value::Share(Share::Bytes(bytes)) => one(show_memory(*bytes)),
+            Value::Memory(bytes) | Value::Share(Share::Bytes(bytes)) => one(format_memory(*bytes)),
             Value::Save(points) if !points.is_empty() => points
                 .iter()
                 .map(|p| format!("{name} {} {}", p.seconds, p.changes).into_bytes())
@@ -360,7 +360,7 @@ fn bit_words(choices: &[(&str, i64)], value: i64) -> String {
 }
 
 /// Formats a byte count in the largest unit that divides it exactly.
-fn show_memory(bytes: u64) -> String {
+fn format_memory(bytes: u64) -> String {
     for (shift, unit) in [(30, "gb"), (20, "mb"), (10, "kb")] {
         if bytes != 0 && bytes.trailing_zeros() >= shift {
             return format!("{}{unit}", bytes >> shift);
@@ -372,8 +372,8 @@ fn show_memory(bytes: u64) -> String {
 /// The line of one class of `client-output-buffer-limit`.
 fn output_limit_line(name: &str, class: usize, limit: &OutputLimit) -> Vec<u8> {
     let class = if class_of(b"replica") == Some(class) { "replica" } else { CLASS_NAMES[class] };
-    let hard = show_memory(limit.hard_bytes);
-    let soft = show_memory(limit.soft_bytes);
+    let hard = format_memory(limit.hard_bytes);
+    let soft = format_memory(limit.soft_bytes);
     format!("{name} {class} {hard} {soft} {}", limit.soft_seconds).into_bytes()
 }
 

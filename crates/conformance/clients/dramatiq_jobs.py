@@ -10,7 +10,7 @@ from dramatiq.brokers.redis import RedisBroker
 from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 
-PATIENCE_MS = 120_000
+TIMEOUT_MS = 120_000
 
 phase, port = sys.argv[1], int(sys.argv[2])
 broker = RedisBroker(host="127.0.0.1", port=port)
@@ -45,13 +45,13 @@ def after():
     worker = dramatiq.Worker(broker, worker_threads=4, worker_timeout=100)
     worker.start()
     try:
-        broker.join("default", timeout=PATIENCE_MS)
+        broker.join("default", timeout=TIMEOUT_MS)
         worker.join()
         assert broker.client.mget("sum", "attempts") == [b"15050", b"2"]
         assert broker.client.zcard("dramatiq:default.XQ") == 1
 
         pipeline = (add.message(50) | add.message()).run()
-        assert pipeline.get_result(block=True, timeout=PATIENCE_MS) == 30_200
+        assert pipeline.get_result(block=True, timeout=TIMEOUT_MS) == 30_200
     finally:
         worker.stop()
 

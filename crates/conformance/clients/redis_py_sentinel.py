@@ -6,11 +6,11 @@ import time
 import redis
 from redis.sentinel import Sentinel
 
-PATIENCE = 60
+TIMEOUT = 60
 
 
 def eventually(what, is_so):
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while True:
         try:
             if is_so():

@@ -161,7 +161,7 @@ pub fn java(arguments: &[&str]) -> Command {
         run(javac.arg(sources.join("Main.java")));
     });
     let mut java = Command::new("java");
-    // The optimizing compiler would take the processors from the servers.
+    // The optimizing compiler would take the CPUs from the servers.
     java.args(["-XX:TieredStopAtLevel=1", "-cp", &class_path]).args(arguments);
     java
 }

@@ -126,7 +126,7 @@ function waysBack(it) {
     [
       t('A second server with that data'),
       t('Look at it on port {0}. Nothing changes here.', sparePort()),
-      `ochre-server --recover-from ${it.folder} --port ${sparePort()}`,
+      `ochre-server --recover-from ${it.directory} --port ${sparePort()}`,
     ],
     it.source !== 'snapshot' && [
       t('The whole data set'),

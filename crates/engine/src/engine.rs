@@ -31,7 +31,7 @@ use crate::state::hotkeys::HotKeys;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
-use crate::state::past::Past;
+use crate::state::past::Diagnostics;
 use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
@@ -44,7 +44,7 @@ use crate::state::snapshots::{self, SnapshotStatus};
 use crate::state::tracking::TrackingTables;
 
 /// A deferred removal of a finished waiter or key watch from its shard.
-type Tidy = Box<dyn Fn(&mut Shard) + Send>;
+type DeferredCleanup = Box<dyn Fn(&mut Shard) + Send>;
 
 /// The three command logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,14 +84,14 @@ struct Meter {
 
 /// A stopwatch for the periods (spells) in which a condition holds.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Spells {
+pub struct Stopwatch {
     /// Time since which the condition has been true, in steady milliseconds.
     since_ms: Option<i64>,
     /// Total length of the earlier periods in which the condition was true, in milliseconds.
     ended_ms: i64,
 }
 
-impl Spells {
+impl Stopwatch {
     /// Records whether the condition holds now.
     pub fn sample(&mut self, holds: bool, now_ms: i64) {
         if holds {
@@ -135,12 +135,12 @@ pub struct Engine {
     /// The latency monitor.
     pub(crate) latency: Mutex<LatencyMonitor>,
     /// The recorder, the event list and the mass deletions.
-    pub past: Past,
+    pub past: Diagnostics,
     /// The latest key scans of MEMORY PREFIXES, one for each database.
     pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
     meter: Mutex<Meter>,
     /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
-    pub(crate) over_maxmemory: Mutex<Spells>,
+    pub(crate) over_maxmemory: Mutex<Stopwatch>,
     runtime: Mutex<Arc<RuntimeConfig>>,
     runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
@@ -153,7 +153,7 @@ pub struct Engine {
     pub services: Services,
     /// Removals of finished waiters and key watches, deferred because their shards were busy. Each
     /// has its key's hash.
-    leftovers: Mutex<Vec<(u64, Tidy)>>,
+    leftovers: Mutex<Vec<(u64, DeferredCleanup)>>,
     /// Number of blocked clients.
     pub(crate) blocked: AtomicU32,
     /// The memory limit of a command if `command-memory-limit` is 0, in bytes.
@@ -242,7 +242,7 @@ impl Engine {
             config: Mutex::new(config),
             logs: Default::default(),
             latency: Mutex::default(),
-            past: Past::default(),
+            past: Diagnostics::default(),
             walks: Mutex::default(),
             meter: Mutex::default(),
             over_maxmemory: Mutex::default(),
@@ -317,7 +317,7 @@ impl Engine {
 
     /// Removes a finished waiter or key watch from the shard of `hash`: now, or later if the shard
     /// is busy.
-    pub(crate) fn tidy_shard(&self, hash: u64, remove: impl Fn(&mut Shard) + Send + 'static) {
+    pub(crate) fn clean_up_shard(&self, hash: u64, remove: impl Fn(&mut Shard) + Send + 'static) {
         if self.shards.visit_soon(self.shards.of(hash), &remove).is_err() {
             self.leftovers.lock().push((hash, Box::new(remove)));
         }
@@ -505,11 +505,11 @@ impl Engine {
         }
         self.saves.change(|state| state.delayed_fsyncs = 0);
         self.scripts.reset_stats();
-        *self.over_maxmemory.lock() = Spells::default();
+        *self.over_maxmemory.lock() = Stopwatch::default();
     }
 
     /// Maximum sleep of an event loop with paused clients, in milliseconds.
-    pub fn pause_look_ms(&self, now_ms: i64) -> u64 {
+    pub fn pause_poll_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
         // Whoever ends one of these waits wakes the event loops.
         if self.pauses.holds_writes() || self.migrations.hold_any() || self.group.is_on() {

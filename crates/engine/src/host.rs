@@ -36,7 +36,7 @@ pub trait Host: Clock + Storage + Links + Allocator + Send + Sync {
     fn facts(&self) -> Facts;
 
     /// Runs blocking work on a new thread with this name.
-    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
+    fn spawn_blocking(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
     /// Reports that the caller's command is slow, so that a watchdog can take over its event loop
     /// at once.
@@ -136,13 +136,13 @@ pub trait Storage {
     fn release_files(&self, hold: &Hold);
 
     /// Starts the restore or preview of a mass deletion on a background thread. It runs its
-    /// commands as `user`, for the client `asker`.
+    /// commands as `user`, for the client `requester`.
     fn undo(
         &self,
         engine: &'static Engine,
         deletion: Deletion,
         user: Arc<User>,
-        asker: &ClientInfo,
+        requester: &ClientInfo,
     ) -> Result<(), ReplyError>;
 }
 

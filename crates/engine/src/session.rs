@@ -129,7 +129,7 @@ pub struct Watch {
 
 /// The options that a replica announces with REPLCONF before it synchronizes.
 #[derive(Debug, Default, Clone)]
-pub struct ReplicaSays {
+pub struct ReplconfOptions {
     /// The replica's listening port.
     pub port: u16,
     /// The replica's announced address.
@@ -163,7 +163,7 @@ pub struct ReplicaSays {
 
 /// The data to send to a replica next.
 #[derive(Debug)]
-pub enum Supply {
+pub enum FeedSource {
     /// Nothing: the snapshot has not started.
     Nothing,
     /// The remainder of an RDB file.
@@ -189,7 +189,7 @@ pub struct ReplicaState {
     /// The epoch of the history that the replica knows: see [`crate::state::replicas`].
     pub epoch: u64,
     /// The data to send next.
-    pub supply: Supply,
+    pub feed_source: FeedSource,
     /// Time of the last progress of the RDB transfer, in steady milliseconds.
     pub took_ms: i64,
     /// Disconnect after the RDB transfer.
@@ -278,7 +278,7 @@ pub struct Session {
     /// The CLIENT TRACKING options; `None` if tracking is off.
     pub tracking: Option<Box<Tracking>>,
     /// The options announced with REPLCONF.
-    pub replica_says: ReplicaSays,
+    pub replconf_options: ReplconfOptions,
     /// Set if the client is a replica.
     pub replica: Option<Box<ReplicaState>>,
     /// The replication offset after the client's last write.
@@ -329,7 +329,7 @@ impl Session {
             imports: false,
             subscriptions: None,
             tracking: None,
-            replica_says: ReplicaSays::default(),
+            replconf_options: ReplconfOptions::default(),
             replica: None,
             written_to: 0,
             ack_wanted: false,
@@ -462,7 +462,7 @@ impl Tracking {
     pub(crate) fn registers(&self) -> bool {
         !self.bcast
             && match self.caching {
-                Some(says) => says,
+                Some(announced) => announced,
                 None => !self.optin,
             }
     }

@@ -55,7 +55,7 @@ pub struct Worker {
     pub expire: ExpireCycle,
     pub(crate) field_round: FieldRound,
     /// The queue for freeing large values in the background.
-    pub bin: LazyFree,
+    pub lazy_free: LazyFree,
     /// Calls that are not yet in the shared statistics: command index and nanoseconds.
     pub calls: Vec<(RowId, u64)>,
     /// Runs of scripts and functions that are not yet in the shared statistics.
@@ -90,7 +90,7 @@ pub struct Worker {
     /// This worker's cached view of the cluster.
     pub(crate) cluster_view: Option<Arc<View>>,
     /// Outcome of the commands from the primary or a file.
-    pub(crate) obeyed: Obeyed,
+    pub(crate) replay_outcome: ReplayOutcome,
     /// Whether the current commands come from an import source (CLIENT IMPORT-SOURCE).
     pub imports: bool,
     /// The worker belongs to an event loop, which flushes the worker's statistics before it sends
@@ -122,7 +122,7 @@ pub enum Source {
 
 /// Outcome of a sequence of commands from the primary or a file.
 #[derive(Debug, Default)]
-pub(crate) struct Obeyed {
+pub(crate) struct ReplayOutcome {
     /// Number of commands that ran.
     pub(crate) count: usize,
     /// The error that aborts the replay of a file, if any.
@@ -170,7 +170,7 @@ impl Caller<'_> {
 impl Worker {
     /// Creates the worker of event loop `index`. It is boxed because a running script takes
     /// ownership of it.
-    pub fn new(engine: &'static Engine, index: u16, bin: LazyFree, seed: u64) -> Box<Self> {
+    pub fn new(engine: &'static Engine, index: u16, lazy_free: LazyFree, seed: u64) -> Box<Self> {
         let (runtime, runtime_version) = engine.versioned_runtime();
         Box::new(Self {
             index,
@@ -186,7 +186,7 @@ impl Worker {
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
             expire: ExpireCycle::default(),
             field_round: FieldRound::default(),
-            bin,
+            lazy_free,
             calls: Vec::new(),
             parallel_scripts: 0,
             exclusive_scripts: 0,
@@ -204,7 +204,7 @@ impl Worker {
             keeps_turn: false,
             all_are_slow: false,
             cluster_view: None,
-            obeyed: Obeyed::default(),
+            replay_outcome: ReplayOutcome::default(),
             imports: false,
             has_event_loop: false,
             arg_ranges: Vec::new(),
@@ -277,13 +277,13 @@ impl Worker {
         let env = Env {
             shards: &engine.shards,
             log: &engine.log,
-            bin: &self.bin,
+            lazy_free: &self.lazy_free,
             limits: &self.runtime.limits,
             clock: self.access_clock(),
             now: self.now,
             expiry_now: self.expiry_now(),
             keeps_expired: self.keeps_expired(engine),
-            is_obeyed: self.must_obey(),
+            is_replayed: self.is_replaying(),
             databases: self.runtime.databases,
             string_max: self.string_max(),
             no_touch: caller.no_touch | self.runtime.only_writes_touch,
@@ -306,7 +306,7 @@ impl Worker {
     pub fn expiry_now(&self) -> i64 {
         let may_import =
             || self.runtime.settings.import_mode || self.runtime.settings.cluster.enabled;
-        let sees_all = self.must_obey() || (self.imports && may_import());
+        let sees_all = self.is_replaying() || (self.imports && may_import());
         // At time 0 no key has expired. The source of these commands deletes keys itself.
         if sees_all { 0 } else { self.now.unix_ms }
     }
@@ -388,11 +388,11 @@ impl Worker {
     #[inline]
     pub fn take_role(&mut self, engine: &Engine) {
         let version = engine.primary_link.version();
-        if version != self.role_version && !self.must_obey() {
+        if version != self.role_version && !self.is_replaying() {
             self.role_version = version;
             self.follows = engine.primary_link.is_on();
         }
-        self.is_in_group = engine.group.is_on() && !self.must_obey();
+        self.is_in_group = engine.group.is_on() && !self.is_replaying();
         if self.is_in_group {
             self.take_leader_term(engine);
         }
@@ -437,20 +437,20 @@ impl Worker {
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
         self.follows
-            && !self.must_obey()
+            && !self.is_replaying()
             && (self.runtime.settings.replica.read_only || self.is_in_group)
     }
 
     /// Whether the commands come from the primary or a file.
     #[inline]
-    pub fn must_obey(&self) -> bool {
+    pub fn is_replaying(&self) -> bool {
         self.source != Source::Clients
     }
 
     /// Begins the memory budget of the next command.
     #[inline]
     pub(crate) fn budget(&self, engine: &Engine) -> Budget {
-        if self.must_obey() {
+        if self.is_replaying() {
             Budget::unlimited()
         } else {
             Budget::begin(engine.command_budget(&self.runtime.settings))
@@ -460,6 +460,6 @@ impl Worker {
     /// Maximum length of a value that a command may create, in bytes.
     #[inline]
     pub fn string_max(&self) -> usize {
-        if self.must_obey() { STRING_MAX } else { self.runtime.string_max }
+        if self.is_replaying() { STRING_MAX } else { self.runtime.string_max }
     }
 }

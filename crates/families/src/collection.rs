@@ -54,7 +54,7 @@ pub(crate) fn changed(
 ) {
     data.changed_by(elements, key, class, event);
     if left == Left::Nothing {
-        data.tell(key, Class::Generic, "del");
+        data.notify(key, Class::Generic, "del");
     }
 }
 
@@ -156,7 +156,7 @@ impl<'a> ScanOptions<'a> {
     pub(crate) fn run(&self, mut cursor: u64, mut step: impl FnMut(u64) -> (u64, usize)) -> u64 {
         let mut seen = 0;
         for _ in 0..self.count.saturating_mul(STEPS_PER_COUNT) {
-            if !token::goes_on(10) {
+            if !token::should_continue(10) {
                 break;
             }
             let (next, visited) = step(cursor);

@@ -15,7 +15,7 @@ use ochre_keyspace::shard::DbIndex;
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const REMOVES: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RM.union(KeyFlags::DELETE));
-const LOOKS_AT_ALL: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RO);
+const INSPECTS_ALL: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RO);
 const SUM_OF_SHARDS: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 /// The key spec of RENAME's source.
 const SOURCE: KeySpec =
@@ -47,7 +47,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [key ...]",
         ),
     CommandSpec::new("exists", -2, READ_FAST, Group::Generic, exists)
-        .keys(&[LOOKS_AT_ALL])
+        .keys(&[INSPECTS_ALL])
         .tips(SUM_OF_SHARDS)
         .extent(Extent::Arguments)
         .docs(
@@ -57,7 +57,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [key ...]",
         ),
     CommandSpec::new("touch", -2, READ_FAST, Group::Generic, touch)
-        .keys(&[LOOKS_AT_ALL])
+        .keys(&[INSPECTS_ALL])
         .tips(SUM_OF_SHARDS)
         .extent(Extent::Arguments)
         .docs(
@@ -119,7 +119,7 @@ fn exists(ctx: &mut Ctx<'_>) -> Result {
 
 fn touch(ctx: &mut Ctx<'_>) -> Result {
     count(ctx, |data, key| {
-        let found = data.look(key);
+        let found = data.lookup_read(key);
         // TOUCH counts as an access even after CLIENT NO-TOUCH.
         if let Some(entry_ref) = found
             && data.env.no_touch
@@ -208,7 +208,7 @@ fn give(data: &mut Data<'_>, key: Key<'_>, taken: TakenValue) {
     let entry_ref = data.find(key);
     let value = NewValue::Detached(taken.value);
     let old = data.db_mut(key).put(key, entry_ref, value, taken.expiry, taken.access);
-    data.env.bin.free(old);
+    data.env.lazy_free.free(old);
 }
 
 /// Parses and validates a database index.
@@ -248,7 +248,7 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
         return Err(SAME_PLACE);
     }
 
-    if ctx.data.look(source).is_none() {
+    if ctx.data.lookup_read(source).is_none() {
         ctx.reply.integer(0);
         return Ok(());
     }
@@ -291,7 +291,7 @@ fn move_key(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.changed(key, Class::Generic, "move_from");
         in_db(ctx, db, |data| {
             give(data, key, taken);
-            data.tell(key, Class::Generic, "move_to");
+            data.notify(key, Class::Generic, "move_to");
         });
     }
     ctx.reply.integer(i64::from(moved));

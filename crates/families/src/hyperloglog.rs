@@ -19,7 +19,7 @@ use ochre_keyspace::db::Text;
 use ochre_types::hyperloglog::{self as sketch, Corrupt, Form, Registers};
 use ochre_types::table::EntryRef;
 
-use crate::bitmap::{lend_bytes, put_raw, text_bytes};
+use crate::bitmap::{put_raw, text_bytes, with_bytes_mut};
 
 /// Flags of PFCOUNT, which may replicate because it caches its result in the value.
 const COUNTS: Flags = Flags::READONLY.union(Flags::MAY_REPLICATE);
@@ -153,7 +153,7 @@ fn add_to(
     let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut room)?;
     if form == Form::Dense {
         let len = bytes.len();
-        return lend_bytes(data, key, Some(entry_ref), len, |bytes| {
+        return with_bytes_mut(data, key, Some(entry_ref), len, |bytes| {
             let mut raised = 0;
             for element in elements {
                 if sketch::add_dense(bytes, element) {
@@ -216,7 +216,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
     let count = sketch::count(bytes).map_err(corrupt)?;
     let len = bytes.len();
     let entry_ref = ctx.data.find(key);
-    lend_bytes(&mut ctx.data, key, entry_ref, len, |bytes| sketch::set_cached(bytes, count))?;
+    with_bytes_mut(&mut ctx.data, key, entry_ref, len, |bytes| sketch::set_cached(bytes, count))?;
     ctx.data.changed(key, Class::String, "pfcount");
     ctx.reply.integer(count as i64);
     Ok(())

@@ -158,7 +158,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     {
         let next = ctx.data.with_shard(ctx.data.env.shards.of(stretch.hash), |shard| {
             shard.view(db).scan_slot(slot, cursor.try_into().ok()?, count as usize, |key| {
-                if token::goes_on(1) && key.is_live(shown.now) && is_wanted(&key) {
+                if token::should_continue(1) && key.is_live(shown.now) && is_wanted(&key) {
                     names.push(key.name.to_vec());
                 }
             })
@@ -398,7 +398,7 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
     // A synchronous flush frees each table here, by dropping it.
     for table in tables {
         if lazy {
-            ctx.data.env.bin.free_db(table);
+            ctx.data.env.lazy_free.free_db(table);
         }
     }
 

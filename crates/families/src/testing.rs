@@ -99,7 +99,7 @@ impl Bench {
             let error = ochre_command::outcome::wrong_arity(spec.name);
             return format!("-{error}\r\n").into_bytes();
         }
-        let bin = LazyFree::inline();
+        let lazy_free = LazyFree::inline();
         let now = Now {
             unix_ms: self.now_ms,
             steady_ms: self.now_ms,
@@ -109,7 +109,7 @@ impl Bench {
         let env = Env {
             shards: self.shards,
             log: &self.log,
-            bin: &bin,
+            lazy_free: &lazy_free,
             limits: &self.limits,
             clock: AccessClock {
                 lfu: self.lfu,
@@ -119,7 +119,7 @@ impl Bench {
             now,
             expiry_now: now.unix_ms,
             keeps_expired: false,
-            is_obeyed: self.replays,
+            is_replayed: self.replays,
             databases: 16,
             string_max: 512 << 20,
             no_touch: false,

@@ -86,7 +86,7 @@ impl<'a> Printer<'a> {
 
         let mut is_empty = true;
         for item in items {
-            if !token::goes_on(1) {
+            if !token::should_continue(1) {
                 break;
             }
             if !is_empty {
@@ -108,7 +108,7 @@ impl<'a> Printer<'a> {
         let indents = if self.style.indent.is_empty() { 0 } else { self.level };
         for count in 0..=indents {
             let piece = if count == 0 { self.style.newline } else { self.style.indent };
-            if !piece.is_empty() && token::goes_on(piece.len() / token::STEP_BYTES) {
+            if !piece.is_empty() && token::should_continue(piece.len() / token::STEP_BYTES) {
                 self.out.extend_from_slice(piece);
             }
         }

@@ -11,7 +11,7 @@
 //!
 //! A command spins briefly for a lock, and then takes a ticket and marks the shard. Each release
 //! tests the mark after its store. The waiter tests the lock again after it has set the mark, for
-//! longer than a processor delays a store. [`Shards::wake_free_shards`] covers what the memory model
+//! longer than a CPU delays a store. [`Shards::wake_free_shards`] covers what the memory model
 //! leaves open.
 
 use std::sync::Arc;

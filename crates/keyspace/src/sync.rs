@@ -81,7 +81,7 @@ pub(crate) fn spin() {
     thread::spin();
 }
 
-/// Sleeps very briefly, so that a preempted thread can have this processor.
+/// Sleeps very briefly, so that a preempted thread can have this CPU.
 pub(crate) fn nap() {
     thread::sleep(std::time::Duration::from_micros(50));
 }

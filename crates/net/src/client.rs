@@ -24,7 +24,7 @@ const READ_BYTES: usize = 16 << 10;
 pub enum Stream {
     /// Plain TCP.
     Tcp(Socket),
-    /// TLS over TCP. It needs [`Stream::shake_hands`] first.
+    /// TLS over TCP. It needs [`Stream::drive_handshake`] first.
     Tls(Box<TlsClient>),
     /// A unix socket.
     Unix(Socket),
@@ -57,11 +57,11 @@ impl Stream {
         matches!(self, Self::Tls(tls) if tls.has_buffered())
     }
 
-    /// Performs the TLS handshake, if any. Calls `look` after each step and each socket timeout, and
+    /// Performs the TLS handshake, if any. Calls `poll` after each step and each socket timeout, and
     /// aborts if it fails.
-    pub fn shake_hands<E: From<io::Error>>(
+    pub fn drive_handshake<E: From<io::Error>>(
         &mut self,
-        mut look: impl FnMut() -> Result<(), E>,
+        mut poll: impl FnMut() -> Result<(), E>,
     ) -> Result<(), E> {
         let Self::Tls(tls) = self else { return Ok(()) };
         loop {
@@ -71,7 +71,7 @@ impl Stream {
                 Err(error) if is_silence(&error) => {}
                 Err(error) => return Err(error.into()),
             }
-            look()?;
+            poll()?;
         }
     }
 }

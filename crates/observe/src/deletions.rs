@@ -49,7 +49,7 @@ impl Verb {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
     /// The directory with links to the files.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The Unix second of the snapshot, if only a snapshot is held.
     pub snapshot_s: Option<i64>,
     /// The files have every write up to now.
@@ -140,7 +140,7 @@ impl Deletion {
     }
 
     /// Whether `next` is a further command of this deletion.
-    fn goes_on_with(&self, next: &Self) -> bool {
+    fn is_continued_by(&self, next: &Self) -> bool {
         let is_same_kind = self.verb == Verb::Del && next.verb == Verb::Del && self.db == next.db;
         // The port is ignored, because `xargs` opens a connection for each command.
         let is_same_sender = self.who.user == next.who.user && self.who.host() == next.who.host();
@@ -158,7 +158,7 @@ pub struct Deletions(Vec<Deletion>);
 impl Deletions {
     /// Adds a deletion, or adds its keys to the one that it continues. Returns the listed entry.
     pub fn add(&mut self, mut new: Deletion) -> &mut Deletion {
-        if let Some(at) = self.0.iter().rposition(|known| known.goes_on_with(&new)) {
+        if let Some(at) = self.0.iter().rposition(|known| known.is_continued_by(&new)) {
             let known = &mut self.0[at];
             known.last_s = new.last_s;
             known.keys += new.keys;
@@ -176,7 +176,7 @@ impl Deletions {
     pub fn takes_rest(&self, rest: &Deletion, commands: u64) -> bool {
         /// Number of commands that set up a connection: HELLO or AUTH, and SELECT.
         const SET_UP: u64 = 2;
-        let known = self.0.iter().rfind(|known| known.goes_on_with(rest));
+        let known = self.0.iter().rfind(|known| known.is_continued_by(rest));
         known.is_some_and(|known| {
             if rest.client == known.client {
                 rest.keys > 1

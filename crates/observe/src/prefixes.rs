@@ -98,8 +98,9 @@ impl Node {
         if self.is_wide {
             self.narrow();
         }
-        for ((kind, goes_on), (keys, bytes)) in self.own {
-            let pattern = if goes_on { longer(b"*") } else { pattern.unwrap_or_default().to_vec() };
+        for ((kind, is_truncated), (keys, bytes)) in self.own {
+            let pattern =
+                if is_truncated { longer(b"*") } else { pattern.unwrap_or_default().to_vec() };
             groups.push(Group { pattern, kind, keys, bytes });
         }
         for (part, child) in self.children {
@@ -119,7 +120,7 @@ impl Prefixes {
     /// Counts one key.
     pub fn add(&mut self, name: &[u8], kind: &'static str, bytes: u64) {
         let mut node = &mut self.root;
-        let mut goes_on = false;
+        let mut is_truncated = false;
         for (depth, part) in name.split(|byte| *byte == b':').enumerate() {
             if node.children.len() >= WIDTH && !node.children.contains_key(part) {
                 let before = node.size();
@@ -130,8 +131,8 @@ impl Prefixes {
             let is_id = part.len() > PART_MAX || (node.is_wide && has_digit(part));
             let part = if is_id { ID } else { part };
             if !node.children.contains_key(part) {
-                goes_on = depth == DEPTH || self.nodes >= NODES_MAX;
-                if goes_on {
+                is_truncated = depth == DEPTH || self.nodes >= NODES_MAX;
+                if is_truncated {
                     break;
                 }
                 self.nodes += 1;
@@ -143,7 +144,7 @@ impl Prefixes {
         }
 
         node.bytes += bytes;
-        let own = node.own.entry((kind, goes_on)).or_default();
+        let own = node.own.entry((kind, is_truncated)).or_default();
         *own = (own.0 + 1, own.1 + bytes);
     }
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use crate::simulation::{Simulation, ThreadId, uncharged};
 
-/// The processors that a simulated process sees.
-const SIMULATED_PROCESSORS: usize = 2;
+/// The CPUs that a simulated process sees.
+const SIMULATED_CPUS: usize = 2;
 
 /// The number of threads that can run at a time.
-pub fn processors() -> usize {
+pub fn cpus() -> usize {
     match Simulation::current() {
-        Some(_) => SIMULATED_PROCESSORS,
+        Some(_) => SIMULATED_CPUS,
         None => std::thread::available_parallelism().map_or(1, usize::from),
     }
 }
@@ -42,7 +42,7 @@ pub fn park_timeout(timeout: Duration) {
     }
 }
 
-/// Marks a place where a simulated thread may lose its processor. A real one may lose it anywhere.
+/// Marks a place where a simulated thread may lose its CPU. A real one may lose it anywhere.
 #[inline]
 pub fn preemption_point() {
     if let Some(simulation) = Simulation::current() {

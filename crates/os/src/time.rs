@@ -29,12 +29,12 @@ pub fn since_boot() -> Duration {
     Simulation::current().map_or_else(|| read(CLOCK), Simulation::now)
 }
 
-/// Processor time of the calling thread. A simulated thread uses none.
+/// CPU time of the calling thread. A simulated thread uses none.
 pub fn thread_time() -> Duration {
     Simulation::current().map_or_else(|| read(ClockId::ThreadCPUTime), |_| Duration::ZERO)
 }
 
-/// Processor time of all threads of the process.
+/// CPU time of all threads of the process.
 pub fn process_time() -> Duration {
     Simulation::current().map_or_else(|| read(ClockId::ProcessCPUTime), |_| Duration::ZERO)
 }
@@ -43,7 +43,7 @@ fn read(clock: ClockId) -> Duration {
     Duration::try_from(clock_gettime(clock)).unwrap_or_default()
 }
 
-/// A monotonic clock that reads the processor's counter, and is cheap enough for every command.
+/// A monotonic clock that reads the CPU's counter, and is cheap enough for every command.
 #[derive(Debug)]
 pub struct Stopwatch(Counter);
 

@@ -62,7 +62,7 @@ impl Prefixes {
         &self,
         keys: &[(Vec<u8>, u16)],
         writer: u64,
-        mut tell: impl FnMut(&[(&[u8], u16)], &[(u16, u64)]),
+        mut notify: impl FnMut(&[(&[u8], u16)], &[(u16, u64)]),
     ) {
         for (prefix, clients) in &*self.table() {
             let matching = keys.iter().filter(|(name, _)| name.starts_with(prefix));
@@ -75,7 +75,7 @@ impl Prefixes {
                 .map(|(client, target)| (target.event_loop, *client))
                 .collect();
             if !names.is_empty() && !targets.is_empty() {
-                tell(&names, &targets);
+                notify(&names, &targets);
             }
         }
     }

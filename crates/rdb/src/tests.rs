@@ -135,7 +135,7 @@ pub(crate) fn stream(n: u64, limit: BlockLimit) -> Stream {
         let owner = (at != 2).then_some(one);
         let delivered_ms = if owner.is_some() { 1_700_000_000_000 } else { 0 };
         let id = StreamId::new(1_700_000_000_000 + at, at % 2);
-        group.pend(id, Pending { delivered_ms, deliveries: 4, owner });
+        group.set_pending(id, Pending { delivered_ms, deliveries: 4, owner });
     }
     stream.add_group(b"workers", group);
     stream.add_group(b"", Group::new(StreamId::MIN, None));

@@ -379,7 +379,7 @@ impl Link {
                 }
                 self.phase = Phase::Greeting(Step::Psync);
             }
-            Step::Psync => return self.send_psync(line).map(Some),
+            Step::Psync => return self.handle_psync_reply(line).map(Some),
         }
         Ok(None)
     }
@@ -430,7 +430,7 @@ impl Link {
         self.phase = Phase::Greeting(Step::Port);
     }
 
-    fn send_psync(&mut self, line: &[u8]) -> Result<Event, Failure> {
+    fn handle_psync_reply(&mut self, line: &[u8]) -> Result<Event, Failure> {
         let text = shown(line);
         self.grant = text.split(' ').find_map(Grant::parse);
         let mut words = text.split(' ');

@@ -93,7 +93,7 @@ impl<'a> Reply<'a> {
     /// the command.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.len() >= self.limit || !token::goes_on(1)
+        self.len() >= self.limit || !token::should_continue(1)
     }
 
     /// The bytes that are left before the limit of [`Reply::within`].

@@ -87,11 +87,11 @@ pub(crate) struct Work {
 impl Work {
     /// Accounts for one value and checks the limits.
     pub(crate) fn step(&mut self, stack: &Stack<'_>) -> Native<()> {
-        const LOOK_EVERY: usize = 4096;
+        const CHECK_INTERVAL: usize = 4096;
         reserve(0)?;
         self.values += 1;
-        if self.values.is_multiple_of(LOOK_EVERY) {
-            crate::luau::add_steps(LOOK_EVERY);
+        if self.values.is_multiple_of(CHECK_INTERVAL) {
+            crate::luau::add_steps(CHECK_INTERVAL);
             if let Some(text) = stack.must_stop() {
                 return Err(text.into());
             }

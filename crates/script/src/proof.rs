@@ -37,13 +37,13 @@ pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s Command
 
 /// The reason why code must run in exclusive mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Doubt {
+pub struct ProofError {
     /// The line of the source, from 1.
     line: usize,
     reason: &'static str,
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for ProofError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}: {}", self.line, self.reason)
     }
@@ -59,7 +59,7 @@ const UNDECLARED: &str = "a key of the command is not known to be a declared key
 
 /// The analysis' result for a script or function.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proof(Result<Vec<Condition>, Doubt>);
+pub struct Proof(Result<Vec<Condition>, ProofError>);
 
 /// A command whose name is an argument of the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,27 +81,27 @@ struct Shape {
 
 impl Proof {
     /// The result for code that was not analyzed.
-    pub const NONE: Self = Self(Err(Doubt { line: 1, reason: UNREADABLE }));
+    pub const NONE: Self = Self(Err(ProofError { line: 1, reason: UNREADABLE }));
 
     /// Checks that a run with these arguments stays within its declared keys.
-    pub fn check(&self, args: &[&[u8]], lookup: Lookup<'_, '_>) -> Result<(), Doubt> {
-        for condition in self.0.as_ref().map_err(|doubt| *doubt)? {
+    pub fn check(&self, args: &[&[u8]], lookup: Lookup<'_, '_>) -> Result<(), ProofError> {
+        for condition in self.0.as_ref().map_err(|proof_error| *proof_error)? {
             let Some(name) = args.get(condition.name_at) else { continue };
-            let doubt = |reason| Doubt { line: condition.line, reason };
-            let spec = lookup(name, None).ok_or(doubt(UNKNOWN_NAME))?;
+            let proof_error = |reason| ProofError { line: condition.line, reason };
+            let spec = lookup(name, None).ok_or(proof_error(UNKNOWN_NAME))?;
             if spec.flags.intersects(Flags::UNKNOWN_COMPANIONS) {
-                return Err(doubt(LOOSE));
+                return Err(proof_error(LOOSE));
             }
-            condition.shape.check(spec).map_err(doubt)?;
+            condition.shape.check(spec).map_err(proof_error)?;
         }
         Ok(())
     }
 
     /// Adds the verdict on one more command.
-    fn add(&mut self, verdict: Result<Option<Condition>, Doubt>) {
+    fn add(&mut self, verdict: Result<Option<Condition>, ProofError>) {
         match (&mut self.0, verdict) {
             (Ok(conditions), Ok(condition)) => conditions.extend(condition),
-            (Ok(_), Err(doubt)) => self.0 = Err(doubt),
+            (Ok(_), Err(proof_error)) => self.0 = Err(proof_error),
             (Err(_), _) => {}
         }
     }
@@ -112,14 +112,16 @@ impl Proof {
 pub fn of_script(code: &[u8], lookup: Lookup<'_, '_>) -> Proof {
     let conditions = Analysis::new(code, Entry::Script, lookup).and_then(|analysis| {
         let commands = analysis.facts.commands.iter();
-        commands.filter_map(|command| analysis.judge(command, Some(0)).transpose()).collect()
+        commands
+            .filter_map(|command| analysis.prove_command(command, Some(0)).transpose())
+            .collect()
     });
     Proof(conditions)
 }
 
 /// The analysis' results for the functions of a library.
 #[derive(Debug)]
-pub struct LibraryProof(Result<BTreeMap<Vec<u8>, Arc<Proof>>, Doubt>);
+pub struct LibraryProof(Result<BTreeMap<Vec<u8>, Arc<Proof>>, ProofError>);
 
 impl LibraryProof {
     /// The result for one function.
@@ -129,14 +131,14 @@ impl LibraryProof {
                 let proof = proofs.get(&name.as_bytes().to_ascii_lowercase());
                 proof.cloned().unwrap_or_else(|| Arc::new(Proof::NONE))
             }
-            Err(doubt) => Arc::new(Proof(Err(*doubt))),
+            Err(proof_error) => Arc::new(Proof(Err(*proof_error))),
         }
     }
 }
 
 /// Analyzes a library. `code` is the text after the shebang.
 pub fn of_library(code: &[u8], lookup: Lookup<'_, '_>) -> LibraryProof {
-    LibraryProof(Analysis::new(code, Entry::Function, lookup).and_then(|it| it.judge_functions()))
+    LibraryProof(Analysis::new(code, Entry::Function, lookup).and_then(|it| it.prove_functions()))
 }
 
 /// A parsed text.
@@ -157,23 +159,23 @@ impl Lines {
 }
 
 impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
-    fn new(code: &'t [u8], entry: Entry, lookup: Lookup<'l, 's>) -> Result<Self, Doubt> {
+    fn new(code: &'t [u8], entry: Entry, lookup: Lookup<'l, 's>) -> Result<Self, ProofError> {
         let breaks = memchr::memchr_iter(b'\n', code).take(LINES_MAX);
         let lines = Lines(breaks.map(|at| code.as_ptr().addr() + at).collect());
-        let unreadable = |part| Doubt { line: lines.of(part), reason: UNREADABLE };
+        let unreadable = |part| ProofError { line: lines.of(part), reason: UNREADABLE };
         let facts = parser::parse(code, entry).map_err(unreadable)?;
         let mut flags = Flags::empty();
         for command in &facts.commands {
             flags |= spec_of(command, lookup).map_or(Flags::empty(), |spec| spec.flags);
             if flags.contains(Flags::UNKNOWN_COMPANIONS) {
-                return Err(Doubt { line: lines.of(command.place), reason: LOOSE });
+                return Err(ProofError { line: lines.of(command.place), reason: LOOSE });
             }
         }
         Ok(Self { facts, lines, lookup })
     }
 
     /// The result for each registered name, in lower case.
-    fn judge_functions(&self) -> Result<BTreeMap<Vec<u8>, Arc<Proof>>, Doubt> {
+    fn prove_functions(&self) -> Result<BTreeMap<Vec<u8>, Arc<Proof>>, ProofError> {
         let facts = &self.facts;
         let unconditional = Arc::new(Proof(Ok(Vec::new())));
         let callbacks = facts.registered.iter().filter_map(|(_, it)| private(facts, *it));
@@ -182,10 +184,10 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
         for command in &facts.commands {
             match proofs.get_mut(&command.function) {
                 Some(proof) => {
-                    Arc::make_mut(proof).add(self.judge(command, Some(command.function)));
+                    Arc::make_mut(proof).add(self.prove_command(command, Some(command.function)));
                 }
                 // Any function of the library may reach this command.
-                None => drop(self.judge(command, None)?),
+                None => drop(self.prove_command(command, None)?),
             }
         }
 
@@ -204,11 +206,11 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
 
     /// Judges one command. `entry` is the function whose parameters are the lists of keys and
     /// arguments, if the command may rely on them.
-    fn judge(
+    fn prove_command(
         &self,
         command: &Command<'_>,
         entry: Option<FunctionId>,
-    ) -> Result<Option<Condition>, Doubt> {
+    ) -> Result<Option<Condition>, ProofError> {
         let line = self.lines.of(command.place);
         let is_parameter = |list: VariableId, index| {
             entry.is_some_and(|it| self.facts.unshared(list) == Some(Value::Parameter(it, index)))
@@ -232,8 +234,9 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
             return Ok(Some(Condition { line, name_at: index - 1, shape }));
         }
 
-        let spec = spec_of(command, self.lookup).ok_or(Doubt { line, reason: UNKNOWN_NAME })?;
-        shape.check(spec).map_err(|reason| Doubt { line, reason })?;
+        let spec =
+            spec_of(command, self.lookup).ok_or(ProofError { line, reason: UNKNOWN_NAME })?;
+        shape.check(spec).map_err(|reason| ProofError { line, reason })?;
         Ok(None)
     }
 }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crate::proof::{Doubt, Proof};
+use crate::proof::{Proof, ProofError};
 use crate::shebang::Flags;
 
 /// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
@@ -32,26 +32,26 @@ pub struct Mode {
     /// The analysis of the code.
     pub proof: Arc<Proof>,
     exclusive_runs: AtomicU64,
-    first_doubt: OnceLock<Doubt>,
+    first_proof_error: OnceLock<ProofError>,
 }
 
 impl Mode {
     /// The mode of code that has not run yet.
     pub fn new(proof: Arc<Proof>) -> Self {
-        Self { proof, exclusive_runs: AtomicU64::new(0), first_doubt: OnceLock::new() }
+        Self { proof, exclusive_runs: AtomicU64::new(0), first_proof_error: OnceLock::new() }
     }
 
     /// Counts a run that the proof did not cover.
-    pub fn note_exclusive(&self, doubt: Doubt) {
+    pub fn note_exclusive(&self, proof_error: ProofError) {
         self.exclusive_runs.fetch_add(1, Ordering::Relaxed);
-        self.first_doubt.get_or_init(|| doubt);
+        self.first_proof_error.get_or_init(|| proof_error);
     }
 
     /// The number of exclusive runs, and their reason; `None` if no reason is known.
-    pub fn explain(&self) -> Option<(u64, Doubt)> {
+    pub fn explain(&self) -> Option<(u64, ProofError)> {
         let for_all_runs = self.proof.check(&[], &|_, _| None).err();
-        let doubt = for_all_runs.or(self.first_doubt.get().copied())?;
-        Some((self.exclusive_runs.load(Ordering::Relaxed), doubt))
+        let proof_error = for_all_runs.or(self.first_proof_error.get().copied())?;
+        Some((self.exclusive_runs.load(Ordering::Relaxed), proof_error))
     }
 }
 

@@ -265,7 +265,7 @@ pub struct Vm<H: Host> {
     /// Memory at the start of the current command, in bytes. It does not count towards the limit.
     inherited: usize,
     /// Memory after the last full collection, in bytes.
-    settled: Cell<usize>,
+    used_after_gc: Cell<usize>,
 }
 
 impl<H: Host> std::fmt::Debug for Vm<H> {
@@ -310,7 +310,7 @@ impl<H: Host> Vm<H> {
             limits: Limits::default(),
             ceiling: usize::MAX,
             inherited: 0,
-            settled: Cell::new(0),
+            used_after_gc: Cell::new(0),
         })
     }
 
@@ -342,13 +342,13 @@ impl<H: Host> Vm<H> {
     pub fn is_exhausted(&self) -> bool {
         let limit = self.limits.memory;
         let used = self.used_memory();
-        let settled = self.settled.get();
-        let has_grown = used > 3 * settled + GARBAGE_MAX;
-        let is_near_limit = limit > 0 && used >= limit / 2 && used >= settled + limit / 8;
+        let used_after_gc = self.used_after_gc.get();
+        let has_grown = used > 3 * used_after_gc + GARBAGE_MAX;
+        let is_near_limit = limit > 0 && used >= limit / 2 && used >= used_after_gc + limit / 8;
         if !has_grown && !is_near_limit {
             return false;
         }
-        !self.collect_garbage() || limit > 0 && self.settled.get() > limit / 4 * 3
+        !self.collect_garbage() || limit > 0 && self.used_after_gc.get() > limit / 4 * 3
     }
 
     /// Frees all garbage. Returns false if the collector itself has run out of memory.
@@ -359,7 +359,7 @@ impl<H: Host> Vm<H> {
             stack.collect();
             stop_collector_in_simulation(stack);
         });
-        self.settled.set(self.used_memory());
+        self.used_after_gc.set(self.used_memory());
         collected.is_ok()
     }
 

@@ -228,6 +228,6 @@ impl Suffixes {
         let from = self.all.range(Suffix { term: part.into(), start: 0 }..);
         let found = from.take_while(|suffix| suffix.bytes().starts_with(part));
         let terms = found.map(|suffix| &suffix.term).chain(&self.long);
-        terms.map(|term| &**term).take_while(|_| token::goes_on(10)).collect()
+        terms.map(|term| &**term).take_while(|_| token::should_continue(10)).collect()
     }
 }

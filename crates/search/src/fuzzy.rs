@@ -108,7 +108,8 @@ impl Distance {
 
         std::iter::from_fn(move || {
             loop {
-                let (text, item) = next.take().filter(|_| token::goes_on(10 + self.word.len()))?;
+                let (text, item) =
+                    next.take().filter(|_| token::should_continue(10 + self.word.len()))?;
                 let edits = self.to(text);
                 next = items.next();
                 if let Some(distance) = measure(&edits) {

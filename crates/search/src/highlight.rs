@@ -170,7 +170,7 @@ impl<'a> Highlighter<'a> {
             if !is_part {
                 word_number += 1;
             }
-            if token::goes_on(10 + 10 * self.patterns.len())
+            if token::should_continue(10 + 10 * self.patterns.len())
                 && self.may_be_wanted(&text[range.clone()], language)
                 && self.is_wanted(&language.term(&text[range.clone()]), language)
             {
@@ -200,7 +200,7 @@ fn append_tagged(
 ) {
     let [open, close] = tags;
     for Match { range, .. } in matches {
-        if !token::goes_on(1) {
+        if !token::should_continue(1) {
             break;
         }
         for piece in [&text[part.start..range.start], open, &text[range.clone()], close] {

@@ -61,10 +61,10 @@ impl Request {
         if let Some(profile) = &mut profile {
             profile.parsed_ns = server.ticks_ns();
         }
-        let as_of = search.settle(data, &self.index, args);
+        let as_of = search.refresh(data, &self.index, args);
         let contents = self.index.read();
         if let Some(profile) = &mut profile {
-            profile.settled_ns = server.ticks_ns();
+            profile.refreshed_ns = server.ticks_ns();
         }
 
         let clock = || server.ticks_ns();
@@ -117,7 +117,7 @@ impl Request {
             let mut detached = Vec::new();
             for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
                 data.with_shard(shards.of(group[0].1.hash), |shard| {
-                    for &(at, key) in group.iter().take_while(|_| token::goes_on(100)) {
+                    for &(at, key) in group.iter().take_while(|_| token::should_continue(100)) {
                         if shard.misses(key.hash) {
                             detached.push((at, key));
                         } else {

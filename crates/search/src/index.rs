@@ -285,7 +285,7 @@ impl Index {
         let mut outcome = Outcome::Absent;
         if let Some(source) = &source {
             // A query that is stopped must not leave a document half analysed.
-            token::apart(|| {
+            token::with_separate_budget(|| {
                 version.expiry = source.expiry;
                 version.fingerprint = definition.fingerprint(source);
                 outcome = if !claim.follows_another && self.is_known(name, version.fingerprint) {
@@ -329,7 +329,7 @@ impl Index {
 
     /// Applies the changes and links that are ready, for a query.
     pub(crate) fn apply(&self) {
-        token::apart(|| self.apply_to(&mut self.write()));
+        token::with_separate_budget(|| self.apply_to(&mut self.write()));
     }
 
     /// Applies the changes and links that are ready, if the lock is free. Returns whether it did.

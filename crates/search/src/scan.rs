@@ -85,7 +85,7 @@ impl Scan {
     }
 
     /// Leaves a busy shard for later.
-    pub(crate) fn pass_over(&self, id: ShardId) {
+    pub(crate) fn defer(&self, id: ShardId) {
         self.next.store(usize::from(id) + 1, SeqCst);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Background threads and queries take the same steps through an index's queue. A background thread
 //! leaves out what it would have to wait for. A query goes on until the writes before it are indexed
-//! ([`Search::settle`]).
+//! ([`Search::refresh`]).
 //!
 //! A shard gets the catalog's routes before its scan begins, so no write falls between the two.
 //!
@@ -124,7 +124,7 @@ impl Search {
         let mut names = Vec::new();
         if deletes {
             self.continue_scan(data, index, &|| true)?;
-            self.settle_writes(data, index);
+            self.refresh_writes(data, index);
             names.extend(index.read().keys().cloned());
         }
 
@@ -147,17 +147,17 @@ impl Search {
 
     /// Brings an index up to date for a query with these arguments, and takes expired hash fields out
     /// of it. Returns the goal that it has reached. It ends early if the command is stopped.
-    pub(crate) fn settle(&self, data: &mut Data<'_>, index: &Index, args: &[&[u8]]) -> Place {
+    pub(crate) fn refresh(&self, data: &mut Data<'_>, index: &Index, args: &[&[u8]]) -> Place {
         if index.needs_scan(args)
             && let Err(reason) = self.continue_scan(data, index, &|| true)
         {
             token::stop(reason);
         }
-        self.settle_writes(data, index)
+        self.refresh_writes(data, index)
     }
 
-    /// Like [`Search::settle`], but leaves the scan to others.
-    pub(crate) fn settle_writes(&self, data: &mut Data<'_>, index: &Index) -> Place {
+    /// Like [`Search::refresh`], but leaves the scan to others.
+    pub(crate) fn refresh_writes(&self, data: &mut Data<'_>, index: &Index) -> Place {
         let now = data.env.expiry_now;
         index.fields_now.fetch_max(now, SeqCst);
         // The goal is fixed now, so later writes cannot keep the caller here.
@@ -177,17 +177,17 @@ impl Search {
         goal
     }
 
-    /// Works on the scan of an index, for as long as `goes_on` holds. Fails if memory is full, or if
+    /// Works on the scan of an index, for as long as `should_continue` holds. Fails if memory is full, or if
     /// the command is stopped.
     pub(crate) fn continue_scan(
         &self,
         data: &mut Data<'_>,
         index: &Index,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<(), Stop> {
-        while index.is_scanning() && goes_on() {
-            token::look()?;
-            if !data.env.is_obeyed && must_pause_scan(index, data.env.server) {
+        while index.is_scanning() && should_continue() {
+            token::poll()?;
+            if !data.env.is_replayed && must_pause_scan(index, data.env.server) {
                 return Err(Stop::MaxMemory);
             }
 
@@ -196,7 +196,7 @@ impl Search {
             if let Some(id) = index.scan.next_shard() {
                 data.with_shard(id, |shard| self.scan(index, id, shard));
             }
-            catch_up(data, index, index.queue.goal(Origin::Scan), goes_on);
+            catch_up(data, index, index.queue.goal(Origin::Scan), should_continue);
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ impl Search {
         {
             has_worked = shards.visit_soon(id, |shard| self.scan(index, id, shard)).is_ok();
             if !has_worked {
-                index.scan.pass_over(id);
+                index.scan.defer(id);
             }
         }
 
@@ -276,14 +276,14 @@ fn must_pause_scan(index: &Index, server: &dyn Server) -> bool {
     must_pause
 }
 
-/// Indexes the keys of a goal, for as long as `goes_on` holds and the command is not stopped.
-fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, goes_on: &dyn Fn() -> bool) {
+/// Indexes the keys of a goal, for as long as `should_continue` holds and the command is not stopped.
+fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, should_continue: &dyn Fn() -> bool) {
     let server = data.env.server;
     while let Some(step) = index.queue.next_step(goal) {
         let began_ns = server.ticks_ns();
         match step {
             Step::Apply => index.apply(),
-            Step::Copy(..) if !goes_on() => return index.apply(),
+            Step::Copy(..) if !should_continue() => return index.apply(),
             Step::Copy(place, name) => {
                 let key = Key::new(&name);
                 let id = data.env.shards.of(key.hash);
@@ -303,7 +303,7 @@ fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, goes_on: &dyn Fn() 
 /// if the query must stop. A query that holds all shards never meets such a key.
 pub(crate) fn await_detached(index: &Index) -> bool {
     index.stall(|| ochre_os::thread::sleep(DETACHED_PAUSE));
-    token::look().is_ok()
+    token::poll().is_ok()
 }
 
 fn is_behind(index: &Index) -> bool {
@@ -457,7 +457,7 @@ impl Service for Search {
         !self.catalog().indexes.values().any(|index| index.waits_for_scan(&words))
     }
 
-    fn figures(&self) -> Vec<(&'static str, u64)> {
+    fn info_fields(&self) -> Vec<(&'static str, u64)> {
         let catalog = self.catalog();
         let sum = |figure: fn(&Index) -> u64| catalog.indexes.values().map(|it| figure(it)).sum();
         vec![

@@ -152,8 +152,9 @@ impl Source {
             let values = self.raw(selector);
             parts.extend(values.len().to_le_bytes());
             // A path may name one large value many times.
-            let values =
-                values.iter().take_while(|it| token::goes_on(it.bytes().len() / token::STEP_BYTES));
+            let values = values
+                .iter()
+                .take_while(|it| token::should_continue(it.bytes().len() / token::STEP_BYTES));
             parts.extend(values.flat_map(|value| hash(value.bytes()).to_le_bytes()));
         }
         hash(&parts)

@@ -36,7 +36,7 @@ pub(crate) fn ask(core: &mut Core, primary: &mut Primary, urgency: Urgency) {
     for (run_id, peer) in &mut primary.sentinels {
         // An old answer counts neither for the quorum nor as a vote.
         if now - peer.answered_at > period * 5 {
-            peer.says_down = false;
+            peer.reports_down = false;
             peer.leader.clear();
         }
 
@@ -69,7 +69,7 @@ pub(crate) fn answered(core: &mut Core, primary: &mut Primary, run_id: &str, val
     let Some(epoch) = epoch.integer() else { return };
     let Some(peer) = primary.sentinels.get_mut(run_id) else { return };
     peer.answered_at = core.now;
-    peer.says_down = down == 1;
+    peer.reports_down = down == 1;
     let leader = String::from_utf8_lossy(&leader[..leader.len().min(crate::TEXT_MAX)]);
     if leader == "*" {
         return;

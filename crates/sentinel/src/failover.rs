@@ -161,9 +161,9 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
     let mut is_mine = leader.as_deref() == Some(core.globals.myid.as_str());
     plant!(SkipElection, is_mine = true);
     if !is_mine {
-        let patience = core.timing.election_timeout.min(primary.options.failover_timeout);
+        let timeout = core.timing.election_timeout.min(primary.options.failover_timeout);
         let started = primary.failover.started_at.unwrap_or(core.now);
-        if core.now - started > patience {
+        if core.now - started > timeout {
             abort(core, primary, "-failover-abort-not-elected");
         }
         return;
@@ -392,8 +392,8 @@ fn release_writers(core: &mut Core, primary: &mut Primary) {
         let has_confirmed = peer.node.hello_sent_at >= promoted_at && !is_unanswered;
         has_confirmed || peer.node.is_down()
     });
-    let patience = (primary.options.down_after / 8).min(CONFIRMATION_MS);
-    if all_know || core.now - promoted_at > patience {
+    let timeout = (primary.options.down_after / 8).min(CONFIRMATION_MS);
+    if all_know || core.now - promoted_at > timeout {
         persist_role(core, &primary.options, primary.node.link);
         end_pause(core, primary);
     }

@@ -124,7 +124,7 @@ fn set_down(core: &Core, node: &mut Node, down: bool) -> bool {
 
 /// Updates ODOWN, which requires a quorum of sentinels, including this one, to report SDOWN.
 fn check_objectively(core: &mut Core, primary: &mut Primary, script: Option<&String>) {
-    let others = primary.sentinels.values().filter(|peer| peer.says_down).count();
+    let others = primary.sentinels.values().filter(|peer| peer.reports_down).count();
     let count = if primary.node.is_down() { others + 1 } else { 0 };
     let quorum = primary.options.quorum;
     let down = count >= quorum as usize && primary.node.is_down();

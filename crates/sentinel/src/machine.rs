@@ -292,7 +292,7 @@ impl Core {
         let peer = Peer {
             node,
             hello_at: self.now,
-            says_down: false,
+            reports_down: false,
             answered_at: self.now,
             asked_at: None,
             leader: String::new(),
@@ -342,7 +342,7 @@ impl Core {
         primary.node.addr = addr;
         for peer in primary.sentinels.values_mut() {
             // The report was about the old address.
-            peer.says_down = false;
+            peer.reports_down = false;
         }
         self.clear_primary(primary, KeepPeers::Yes);
         for replica in replicas {

@@ -155,7 +155,7 @@ pub struct Peer {
     /// Time of the sentinel's last hello.
     pub hello_at: Millis,
     /// The sentinel reported the primary as down.
-    pub says_down: bool,
+    pub reports_down: bool,
     /// Time of the last reply to the down query.
     pub answered_at: Millis,
     /// Time of the last down query.

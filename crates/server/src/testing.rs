@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Creates a unique directory, which the test must remove.
-pub(crate) fn scratch_folder(what: &str) -> PathBuf {
+pub(crate) fn scratch_dir(what: &str) -> PathBuf {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let name = format!("ochre-unit-{what}-{}-{count}", std::process::id());
@@ -30,7 +30,7 @@ thread_local! {
     pub(crate) static STOP: RefCell<Option<Stop>> = const { RefCell::new(None) };
 }
 
-/// A point at which a thread may lose its processor: each reading of the clock, and the end of the
+/// A point at which a thread may lose its CPU: each reading of the clock, and the end of the
 /// work for which an event loop was parked.
 pub(crate) fn preemption_point() {
     STOP.with_borrow_mut(|stop| {

@@ -24,9 +24,9 @@ fn text(client: &mut Connection, words: &[&str]) -> Option<String> {
 }
 
 /// A temporary directory for one test.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new(what: &str) -> Self {
         let path = std::env::temp_dir().join(format!("ochre-test-{what}-{}", std::process::id()));
         std::fs::create_dir(&path).unwrap();
@@ -38,7 +38,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // Leftover files do not affect other tests.
         drop(std::fs::remove_dir_all(&self.0));
@@ -107,19 +107,19 @@ fn advance_moves_the_clock_of_the_server() {
 
 #[test]
 fn data_survives_a_restart() {
-    let folder = Folder::new("restart");
-    let working_folder = std::env::current_dir().unwrap();
+    let dir = TempDir::new("restart");
+    let working_dir = std::env::current_dir().unwrap();
     for (options, round) in [("--appendonly", 0), ("--appendonly", 1), ("--appendonly", 2)] {
-        let ochre = Ochre::with(&[options, "yes", "--dir", folder.path()]).unwrap();
+        let ochre = Ochre::with(&[options, "yes", "--dir", dir.path()]).unwrap();
         let mut client = connect(&ochre);
         let before: Option<i64> = cmd("GET").arg("count").query(&mut client).unwrap();
         assert_eq!(before, (round > 0).then_some(round));
         text(&mut client, &["INCR", "count"]);
     }
-    assert_eq!(std::env::current_dir().unwrap(), working_folder);
-    assert!(folder.0.join("appendonlydir").is_dir());
+    assert_eq!(std::env::current_dir().unwrap(), working_dir);
+    assert!(dir.0.join("appendonlydir").is_dir());
     // With save points, dropping the server also saves the data.
-    let options = ["--save", "3600 1", "--dir", folder.path(), "--dbfilename", "other.rdb"];
+    let options = ["--save", "3600 1", "--dir", dir.path(), "--dbfilename", "other.rdb"];
     let ochre = Ochre::with(&options).unwrap();
     text(&mut connect(&ochre), &["SET", "saved", "yes"]);
     drop(ochre);
@@ -171,13 +171,13 @@ fn a_server_is_dropped_under_load() {
 
 #[test]
 fn a_fatal_error_stops_only_its_own_server() {
-    let folder = Folder::new("full");
-    let files = folder.0.join("appendonlydir");
+    let dir = TempDir::new("full");
+    let files = dir.0.join("appendonlydir");
     std::fs::create_dir(&files).unwrap();
     // The disk is full from the first write on.
     let file = files.join("appendonly.aof.1.incr.aof");
     std::os::unix::fs::symlink("/dev/full", file).unwrap();
-    let options = ["--appendonly", "yes", "--appendfsync", "always", "--dir", folder.path()];
+    let options = ["--appendonly", "yes", "--appendfsync", "always", "--dir", dir.path()];
     let ochre = Ochre::with(&options).unwrap();
     let other = Ochre::start().unwrap();
     let mut client = connect(&ochre);
@@ -202,7 +202,7 @@ fn a_shutdown_ends_the_server_and_not_the_process() {
 fn wrong_options_are_errors() {
     for (options, expected) in [
         (&["--nosuch", "1"][..], "Bad directive"),
-        (&["--dir", "/no/such/folder"], "No such file"),
+        (&["--dir", "/no/such/directory"], "No such file"),
         (&["/no/such/file.conf"], "can't open config file"),
         (&["--maxmemory", "1gb"], "maxmemory: memory is not counted"),
         (&["--daemonize", "yes"], "daemonize: it affects the whole process"),

@@ -92,10 +92,10 @@ fn main() -> Result<ExitCode> {
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Keeps this thread and its children on one processor.
-fn pin(processor: usize) -> Result<()> {
+/// Keeps this thread and its children on one CPU.
+fn pin(cpu: usize) -> Result<()> {
     let mut set = CpuSet::new();
-    set.set(processor);
+    set.set(cpu);
     Ok(sched_setaffinity(None, &set)?)
 }
 
@@ -139,7 +139,7 @@ fn work(
     Ok(())
 }
 
-/// Runs seeds on all processors. Returns whether all have passed.
+/// Runs seeds on all CPUs. Returns whether all have passed.
 fn run_many(options: &Options) -> Result<bool> {
     let began = Instant::now();
     let from = options.from.unwrap_or(std::time::UNIX_EPOCH.elapsed()?.as_millis() as u64);
@@ -153,14 +153,14 @@ fn run_many(options: &Options) -> Result<bool> {
 
     let (sender, results) = mpsc::channel();
     let allowed = sched_getaffinity(None)?;
-    let processors = (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor));
+    let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
     let mut workers = Vec::new();
-    for processor in processors.take(ochre_os::thread::processors()) {
+    for cpu in cpus.take(ochre_os::thread::cpus()) {
         let options = options.clone();
         let seeds = Arc::clone(&seeds);
         let sender = sender.clone();
         workers.push(std::thread::spawn(move || {
-            pin(processor)?;
+            pin(cpu)?;
             work(&options, &*seeds, &sender)
         }));
     }

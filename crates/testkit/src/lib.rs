@@ -3,7 +3,7 @@
 //! * [`server`]: a server process (Ochre or a peer) on a free loopback port in a directory of its
 //!   own, ready when it answers, killed by its process id when dropped;
 //! * `access`: passwords, which all servers ask for and all clients know by default;
-//! * [`folder`]: a directory for the files of one test, which outlives its servers;
+//! * [`dir`]: a directory for the files of one test, which outlives its servers;
 //! * [`port`]: ports that no earlier server of this process has had;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
@@ -24,7 +24,7 @@
 
 mod access;
 pub mod child;
-pub mod folder;
+pub mod dir;
 pub mod generator;
 pub mod line;
 pub mod linear;
@@ -41,7 +41,7 @@ pub mod time;
 mod transcript;
 
 pub use access::{NO_PASSWORD, login, login_options, set_login};
-pub use folder::Folder;
+pub use dir::TempDir;
 pub use ochre_resp::parse::Value;
 pub use ochre_resp::push_command;
 pub use port::free_port;

@@ -106,9 +106,9 @@ impl Pair {
     }
 
     /// Like [`Pair::start_as`], but the other server's replies may come from a transcript in
-    /// `folder`, so it need not be installed. The test must send the same commands in every run.
-    pub fn recorded(folder: &Path, oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
-        Pair::new(oracle, options, own, Some(Transcript::next(folder, oracle)))
+    /// `dir`, so it need not be installed. The test must send the same commands in every run.
+    pub fn recorded(dir: &Path, oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
+        Pair::new(oracle, options, own, Some(Transcript::next(dir, oracle)))
     }
 
     fn new(

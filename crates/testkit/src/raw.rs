@@ -1,6 +1,6 @@
 //! A blocking test client that preserves the exact RESP type of each reply.
 //!
-//! Each read has a deadline ([`Client::patience`]); a reply that does not come in time is an error,
+//! Each read has a deadline ([`Client::timeout`]); a reply that does not come in time is an error,
 //! so that no test hangs. RESP3 pushes are ordinary values: the reader sees the stream as it is.
 //!
 //! The functions named `try_*` return errors; the others panic with the command that failed.
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The default reply timeout. Long, because a loaded two-core machine stalls a process for seconds;
 /// a passing test never waits for it.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A blocking connection to a test server.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct Client {
     inner: ochre_net::client::Client,
     /// The transcript that gets the requests and the replies, or that the replies come from.
     pub(crate) transcript: Option<Arc<Mutex<Transcript>>>,
-    patience: Duration,
+    timeout: Duration,
     /// The reply to AUTH is still unread. It is read lazily, because the server may be stalled.
     logs_in: bool,
 }
@@ -41,9 +41,9 @@ impl Client {
         let mut client = match access.socket {
             Some(path) => Client::over(Stream::Unix(UnixStream::connect(path)?.into())),
             None => {
-                let stream = Socket::connect(([127, 0, 0, 1], port).into(), None, PATIENCE)?;
+                let stream = Socket::connect(([127, 0, 0, 1], port).into(), None, TIMEOUT)?;
                 stream.set_nodelay(true)?;
-                stream.set_write_timeout(Some(PATIENCE))?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 Client::over(Stream::Tcp(stream))
             }
         };
@@ -72,7 +72,7 @@ impl Client {
 
     fn over(stream: Stream) -> Client {
         let inner = ochre_net::client::Client::new(stream);
-        Client { inner, transcript: None, patience: PATIENCE, logs_in: false }
+        Client { inner, transcript: None, timeout: TIMEOUT, logs_in: false }
     }
 
     /// A client of a reference server, or of its transcript alone if there is no `port`.
@@ -90,8 +90,8 @@ impl Client {
     }
 
     /// Sets the reply timeout.
-    pub fn patience(&mut self, patience: Duration) -> &mut Client {
-        self.patience = patience;
+    pub fn timeout(&mut self, timeout: Duration) -> &mut Client {
+        self.timeout = timeout;
         self
     }
 
@@ -181,7 +181,7 @@ impl Client {
 
     /// Reads the next reply.
     pub fn try_reply(&mut self) -> io::Result<Value> {
-        match self.reply_within(self.patience)? {
+        match self.reply_within(self.timeout)? {
             Some(value) => Ok(value),
             None => Err(ErrorKind::TimedOut.into()),
         }
@@ -215,7 +215,7 @@ impl Client {
 
     /// Reads until the server closes the connection.
     pub fn until_closed(&mut self) -> Vec<u8> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         loop {
             match self.more(deadline) {
                 Ok(Filled::Some) => {}
@@ -230,7 +230,7 @@ impl Client {
 
     /// Reads exactly `count` raw bytes.
     pub fn raw(&mut self, count: usize) -> Vec<u8> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         while self.logs_in || self.inner.received().len() < count {
             match self.more(deadline) {
                 Ok(Filled::Some) => {}
@@ -252,7 +252,7 @@ impl Client {
     /// Discards all received bytes without blocking. Returns false if the server closed the
     /// connection.
     pub fn discard_arrived(&mut self) -> bool {
-        if !matches!(self.pass_login(Instant::now() + self.patience), Ok(Filled::Some)) {
+        if !matches!(self.pass_login(Instant::now() + self.timeout), Ok(Filled::Some)) {
             return false;
         }
         loop {
@@ -335,9 +335,9 @@ impl crate::generator::Connection for Client {
     }
 }
 
-/// Polls `done` until it returns a value. Panics after [`PATIENCE`].
+/// Polls `done` until it returns a value. Panics after [`TIMEOUT`].
 pub fn wait_for<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(value) = done() {
             return value;

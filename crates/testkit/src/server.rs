@@ -20,7 +20,7 @@
 use crate::access::{self, Access};
 use crate::child::Child;
 use crate::port::free_port;
-use crate::raw::{Client, PATIENCE};
+use crate::raw::{Client, TIMEOUT};
 use crate::time::{Instant, sleep};
 use std::fs::{self, File};
 use std::io;
@@ -118,8 +118,8 @@ fn ochre_binary() -> Option<PathBuf> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = FOUND.get_or_init(|| {
         let exe = std::env::current_exe().ok()?;
-        let folders = exe.ancestors().skip(1).take(3);
-        let binary = folders.map(|dir| dir.join("ochre-server")).find(|path| path.is_file())?;
+        let dirs = exe.ancestors().skip(1).take(3);
+        let binary = dirs.map(|dir| dir.join("ochre-server")).find(|path| path.is_file())?;
         let newer = newer_source(&binary);
         assert!(
             newer.is_none(),
@@ -202,7 +202,7 @@ impl Server {
         options: &[&str],
     ) -> Result<Server, String> {
         let text = |what: &str, error: io::Error| format!("{what}: {error}");
-        let dir = own_folder().map_err(|e| text("cannot make a folder", e))?;
+        let dir = own_dir().map_err(|e| text("cannot make a directory", e))?;
         let log = File::create(dir.join("log")).map_err(|e| text("cannot make the log", e))?;
         let given = options.windows(2).rfind(|pair| pair[0] == "--port");
         let port = match given.and_then(|pair| pair[1].parse().ok()) {
@@ -250,13 +250,13 @@ impl Server {
     /// Waits for any reply to PING, including an authentication error or the OK of
     /// `ochre-bench --ok`.
     fn await_answer(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Ok(Some(status)) = self.child.try_wait() {
                 return Err(format!("it ended with {status}\n{}", self.log_tail()));
             }
             if let Ok(mut client) = Client::try_connect(self.port) {
-                client.patience(Duration::from_secs(5));
+                client.timeout(Duration::from_secs(5));
                 if client.try_cmd(&["PING"]).is_ok() {
                     return self.check_identity(&mut client);
                 }
@@ -324,7 +324,7 @@ impl Server {
 
     /// Waits for the process to exit. Returns its exit code, or `None` if a signal killed it.
     pub fn await_exit(&mut self) -> Option<i32> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.child.try_wait() {
                 Ok(Some(status)) => return status.code(),
@@ -366,7 +366,7 @@ impl Drop for Server {
 }
 
 /// A new directory under the system's temporary one, named after this process.
-fn own_folder() -> io::Result<PathBuf> {
+fn own_dir() -> io::Result<PathBuf> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |d| d.subsec_nanos());

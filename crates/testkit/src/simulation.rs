@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use ochre_os::simulation::{ProcessId, Settings, Simulation};
 use ochre_os::sync::Mutex;
 
-use crate::Folder;
+use crate::TempDir;
 
 /// The main function of `ochre-server`. This crate does not link it.
 pub type Main = fn(Vec<OsString>) -> ExitCode;
@@ -43,9 +43,9 @@ pub fn enter(main: Main) -> bool {
     }
     let thread = std::thread::current();
     let name = thread.name().expect("the thread of a test has its name");
-    let folder = Folder::new("simulated");
+    let dir = TempDir::new("simulated");
     let mut test = Command::new(std::env::current_exe().expect("the test program has a path"));
-    test.args(["--exact", name, "--nocapture"]).env(MARK, "1").current_dir(folder.path());
+    test.args(["--exact", name, "--nocapture"]).env(MARK, "1").current_dir(dir.path());
     let output = test.output().expect("the test program can be run");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && text.contains(" 1 passed"), "{text}");

@@ -49,13 +49,13 @@ fn now_ms() -> i64 {
 }
 
 impl Transcript {
-    /// Opens the running test's next transcript in `folder`.
-    pub(crate) fn next(folder: &Path, reference: &Program) -> Self {
+    /// Opens the running test's next transcript in `dir`.
+    pub(crate) fn next(dir: &Path, reference: &Program) -> Self {
         thread_local!(static COUNT: Cell<u32> = const { Cell::new(0) });
         COUNT.set(COUNT.get() + 1);
         let thread = std::thread::current();
         let test = thread.name().expect("the thread of a test").replace("::", "/");
-        let path = folder.join(format!("{test}.{}", COUNT.get()));
+        let path = dir.join(format!("{test}.{}", COUNT.get()));
         let mut transcript =
             Self { path, hash: 0xcbf2_9ce4_8422_2325, replies: VecDeque::new(), played: None };
         let is_real = crate::skip::is_tier("full")
@@ -106,7 +106,7 @@ impl Transcript {
         for value in head.iter().chain(&self.replies) {
             encode(value, &mut bytes);
         }
-        std::fs::create_dir_all(self.path.parent().expect("a folder")).expect("a new folder");
+        std::fs::create_dir_all(self.path.parent().expect("a directory")).expect("a new directory");
         std::fs::write(&self.path, miniz_oxide::deflate::compress_to_vec_zlib(&bytes, 9))
             .expect("a new file");
     }

@@ -347,7 +347,7 @@ impl ByHash {
 
     /// Whether the step starting at `self.cursor` must emit this element.
     #[inline]
-    pub(crate) fn is_to_give(&self, position: u64, hash: u64, name: &[u8]) -> bool {
+    pub(crate) fn must_emit(&self, position: u64, hash: u64, name: &[u8]) -> bool {
         position >= self.cursor && (self.kept.is_empty() || !self.kept.contains(hash, name))
     }
 

@@ -139,7 +139,7 @@ pub fn encode(at: Position) -> u64 {
     MAP.cell(at, STEPS).bits()
 }
 
-/// Decodes a score to the centre of its cell.
+/// Decodes a score to the center of its cell.
 pub fn decode(score: f64) -> Position {
     let ([west, east], [south, north]) = MAP.edges(Cell::of_bits(bits_of(score)));
     let middle = |low: f64, high: f64, max: f64| ((low + high) / 2.0).clamp(-max, max);

@@ -208,7 +208,7 @@ impl Hash {
                 let at = packed::find(buf, name, TRIPLE)?;
                 let expiry = expiry_at(buf, packed::skip(buf, at, 2));
                 packed::remove(buf, at, TRIPLE);
-                self.settle();
+                self.drop_unused_ttls();
                 Some(expiry)
             }
             Self::Table(table) => table.remove(name),
@@ -248,7 +248,7 @@ impl Hash {
                 };
                 let expiry_at = packed::skip(buf, at, 2);
                 packed::replace_encoded(buf, expiry_at, &Encoded::of_int(expiry as i64));
-                self.settle();
+                self.drop_unused_ttls();
                 true
             }
             Self::Table(table) => table.set_expiry(name, expiry),
@@ -282,7 +282,7 @@ impl Hash {
                     packed::remove_range(buf, at, after);
                     n += 1;
                 }
-                self.settle();
+                self.drop_unused_ttls();
                 n
             }
             Self::Table(table) => table.take_expired(now_ms, most, removed),
@@ -326,7 +326,7 @@ impl Hash {
     }
 
     /// Converts triples back to pairs if no field has a TTL.
-    fn settle(&mut self) {
+    fn drop_unused_ttls(&mut self) {
         if let Self::PackedEx(buf, named) = self
             && self::view::packed_fields(buf, TRIPLE).all(|field| field.expire_at_ms.is_none())
         {

@@ -20,7 +20,7 @@
 //! 16 bytes.
 //!
 //! For codecs: [`Stream::blocks`] with [`Block::listpack`], [`Stream::push_block`] with
-//! [`Block::from_listpack`], the public counters, and [`Group`]'s `add_consumer` and `pend`.
+//! [`Block::from_listpack`], the public counters, and [`Group`]'s `add_consumer` and `set_pending`.
 //!
 //! Source: Redis 7.2, "Streams"; the counters' rules were found by comparing with
 //! redis-server 7.0.15 and Valkey 9.1.

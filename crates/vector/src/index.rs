@@ -362,7 +362,7 @@ impl VectorIndex {
             Some(found) => results = found,
             None => {
                 let ids = (0..).zip(&self.slots).filter(|(_, slot)| slot.added_at != 0);
-                let ids = ids.take_while(|_| token::goes_on(DISTANCE_STEPS));
+                let ids = ids.take_while(|_| token::should_continue(DISTANCE_STEPS));
                 search.scan(ids.map(|(node, _)| node), &mut results);
             }
         }

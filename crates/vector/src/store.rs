@@ -27,7 +27,7 @@ use crate::pages::{LARGE_PAGE, Pages, SMALL_PAGE};
 
 /// Bytes of a cache line.
 const CACHE_LINE: usize = 64;
-/// Cache lines to prefetch of each vector. The processor's own prefetcher continues from there.
+/// Cache lines to prefetch of each vector. The CPU's own prefetcher continues from there.
 const PREFETCHED_LINES: usize = 4;
 
 /// A query vector, decoded for the store that made it.
@@ -64,11 +64,11 @@ pub(crate) trait Store: Debug + Send + Sync {
     /// The distance by which the graph links two nodes. It is never NaN.
     fn between(&self, a: NodeId, b: NodeId) -> f64;
 
-    /// Begins to load the vectors of these nodes into the processor's cache.
+    /// Begins to load the vectors of these nodes into the CPU's cache.
     fn prefetch(&self, nodes: &[NodeId]);
 
     /// Whether two nodes have the same vector.
-    fn are_twins(&self, a: NodeId, b: NodeId) -> bool;
+    fn are_duplicates(&self, a: NodeId, b: NodeId) -> bool;
 
     /// Whether a node's vector is unusable in the metric: its length is not finite, or is zero with
     /// a metric other than L2.
@@ -206,7 +206,7 @@ impl<T: Cell> Store for Rows<T> {
         }
     }
 
-    fn are_twins(&self, a: NodeId, b: NodeId) -> bool {
+    fn are_duplicates(&self, a: NodeId, b: NodeId) -> bool {
         self.cells.row(a) == self.cells.row(b)
     }
 

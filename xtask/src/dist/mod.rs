@@ -67,12 +67,12 @@ pub(crate) fn check() -> Result<()> {
 
 /// Creates a directory of the checkout anew.
 fn empty(name: &str) -> Result<PathBuf> {
-    let folder = root().join(name);
-    if folder.exists() {
-        fs::remove_dir_all(&folder)?;
+    let dir = root().join(name);
+    if dir.exists() {
+        fs::remove_dir_all(&dir)?;
     }
-    fs::create_dir_all(&folder)?;
-    Ok(folder)
+    fs::create_dir_all(&dir)?;
+    Ok(dir)
 }
 
 /// Creates the directory that `path` is to be in.

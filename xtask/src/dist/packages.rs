@@ -51,13 +51,13 @@ fn notices() -> Result<String> {
         metadata.split("\"manifest_path\":\"").skip(1).filter_map(|it| it.split('"').next());
     let fonts = fs::read_to_string(root().join("crates/console/LICENSE-FONTS"))?;
     let mut users = BTreeMap::from([(fonts, vec!["the console's fonts".to_owned()])]);
-    for folder in manifests.filter_map(|manifest| Path::new(manifest).parent()) {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    for dir in manifests.filter_map(|manifest| Path::new(manifest).parent()) {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if crates.lines().any(|line| line.replace(" v", "-").split(' ').next() == Some(&name)) {
             let mut find = Command::new("find");
             let kinds =
                 ["-type", "f", "(", "-iname", "licen[cs]e*", "-o", "-name", "COPYING*", ")"];
-            for file in output_of(find.arg(folder).args(["-maxdepth", "2"]).args(kinds))?.lines() {
+            for file in output_of(find.arg(dir).args(["-maxdepth", "2"]).args(kinds))?.lines() {
                 let text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
                 users.entry(text).or_default().push(name.clone());
             }

@@ -36,18 +36,18 @@ const LESSONS: &[&str] = &[
 ];
 
 /// Builds all programs, and returns their directory. A quick build leaves out the profile and LTO.
-pub(super) fn build_all(folder: &Path, is_quick: bool) -> Result<PathBuf> {
+pub(super) fn build_all(dir: &Path, is_quick: bool) -> Result<PathBuf> {
     let (profile, flags) = if is_quick {
         ("release", String::new())
     } else {
-        ("dist", format!("-Cprofile-use={}", measure(folder)?.display()))
+        ("dist", format!("-Cprofile-use={}", measure(dir)?.display()))
     };
-    build(folder, profile, &flags, &["ochre-server", "ochre-cli", "ochre-benchmark"])
+    build(dir, profile, &flags, &["ochre-server", "ochre-cli", "ochre-benchmark"])
 }
 
 /// Builds and trains an instrumented server. Returns the file of its profile.
-fn measure(folder: &Path) -> Result<PathBuf> {
-    let counts = folder.join("counts");
+fn measure(dir: &Path) -> Result<PathBuf> {
+    let counts = dir.join("counts");
     if counts.exists() {
         fs::remove_dir_all(&counts)?;
     }
@@ -55,11 +55,11 @@ fn measure(folder: &Path) -> Result<PathBuf> {
     // Installed by name, like the toolchain.
     succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     let flags = format!("-Cprofile-generate={}", counts.display());
-    let binary = build(folder, "dist", &flags, &["ochre-server"])?.join("ochre-server");
+    let binary = build(dir, "dist", &flags, &["ochre-server"])?.join("ochre-server");
     for loops in ["1", "2"] {
         teach(&binary, &counts, loops)?;
     }
-    let merged = folder.join("merged.profdata");
+    let merged = dir.join("merged.profdata");
     // The directory now contains only profile data.
     let files = fs::read_dir(&counts)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
     ensure!(!files.is_empty(), "the server left no counts");
@@ -71,26 +71,26 @@ fn measure(folder: &Path) -> Result<PathBuf> {
 }
 
 /// An explicit target keeps the flags from applying to build scripts and macros.
-fn build(folder: &Path, profile: &str, flags: &str, packages: &[&str]) -> Result<PathBuf> {
+fn build(dir: &Path, profile: &str, flags: &str, packages: &[&str]) -> Result<PathBuf> {
     let mut build = Command::new("cargo");
     build
         .args(["build", "--locked", "--profile", profile, "--features", FEATURES])
         .args(packages.iter().flat_map(|package| ["--package", package]))
         .args(["--target", &host(), "--target-dir"])
-        .arg(folder)
+        .arg(dir)
         .current_dir(root())
         .env("RUSTFLAGS", format!("-Ctarget-feature=+crt-static {flags}"));
     succeed(&mut build)?;
-    Ok(folder.join(host()).join(profile))
+    Ok(dir.join(host()).join(profile))
 }
 
-/// Runs the training workloads against the instrumented server, with `folder` for its files.
-fn teach(binary: &Path, folder: &Path, loops: &str) -> Result<()> {
+/// Runs the training workloads against the instrumented server, with `dir` for its files.
+fn teach(binary: &Path, dir: &Path, loops: &str) -> Result<()> {
     // Use a free port, so that the workload cannot reach a server in use.
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
     let mut server = Command::new(binary)
         .args(["--port", &port, "--io-threads", loops, "--save", "", "--dir"])
-        .arg(folder)
+        .arg(dir)
         .stdout(Stdio::null())
         .spawn()?;
     let taught = lessons(&port);
@@ -98,7 +98,7 @@ fn teach(binary: &Path, folder: &Path, loops: &str) -> Result<()> {
     let ended = end(&mut server);
     taught.and(ended)?;
     // Let the next run start empty.
-    fs::remove_file(folder.join("dump.rdb")).context("the server did not save")
+    fs::remove_file(dir.join("dump.rdb")).context("the server did not save")
 }
 
 fn lessons(port: &str) -> Result<()> {

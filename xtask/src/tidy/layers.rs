@@ -45,7 +45,7 @@ const HANDLERS: &str = "crates/engine/src/commands/";
 pub(super) fn complaints(name: &str, code: &str) -> Vec<String> {
     let lines = Vec::from_iter(code.lines().map(str::trim).filter(|line| !line.starts_with("//")));
     let mut found = upward_imports(name, &lines.join(" "));
-    if USE_ROWS.iter().any(|folder| name.starts_with(folder)) && !name.starts_with(HANDLERS) {
+    if USE_ROWS.iter().any(|dir| name.starts_with(dir)) && !name.starts_with(HANDLERS) {
         let comparisons = lines.iter().filter(|line| compares_name(line));
         found.extend(comparisons.map(|line| format!("{name}: put this into the row: {line}")));
     }
@@ -53,7 +53,7 @@ pub(super) fn complaints(name: &str, code: &str) -> Vec<String> {
 }
 
 fn upward_imports(name: &str, code: &str) -> Vec<String> {
-    let find = |(folder, layers): &(&str, _)| Some((name.strip_prefix(folder)?, *layers));
+    let find = |(dir, layers): &(&str, _)| Some((name.strip_prefix(dir)?, *layers));
     let Some((path, layers)) = LAYERS.iter().find_map(find) else { return Vec::new() };
     let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let Some(own) = layer_of(first_word(path)) else {

@@ -27,7 +27,7 @@ const PORTS_PER_TREE: u16 = 700;
 /// The copy, which is removed on drop.
 pub(super) struct Tree<'p> {
     part: &'p Part,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The first of the tree's ports.
     port: u16,
     /// Listens on `port`, which keeps other trees out of the range.
@@ -43,15 +43,15 @@ impl<'p> Tree<'p> {
         let free = PORTS.step_by(PORTS_PER_TREE.into()).find_map(reserve);
         let (port, _reservation) =
             free.context("too many suites are running: no ports are free")?;
-        let folder = cargo::target_dir().join(format!("upstream/tree-{port}"));
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
+        let dir = cargo::target_dir().join(format!("upstream/tree-{port}"));
+        if dir.exists() {
+            fs::remove_dir_all(&dir)?;
         }
-        fs::create_dir_all(folder.join("src"))?;
-        let mut tree = Self { part, folder, port, _reservation, disabled: 0 };
-        succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.folder))?;
+        fs::create_dir_all(dir.join("src"))?;
+        let mut tree = Self { part, dir, port, _reservation, disabled: 0 };
+        succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.dir))?;
         // A build may replace the binary while the suite runs.
-        let ochre = tree.folder.join("ochre-server");
+        let ochre = tree.dir.join("ochre-server");
         fs::copy(server, &ochre).with_context(|| server.display().to_string())?;
         for tool in TOOLS {
             // Our programs select their modes by their names.
@@ -67,7 +67,7 @@ impl<'p> Tree<'p> {
         let skipped = part.skipped()?;
         match part.mode {
             Mode::External(_) | Mode::DropIn | Mode::Tools => {
-                fs::write(tree.folder.join("skip.txt"), skipped.join("\n") + "\n")?;
+                fs::write(tree.dir.join("skip.txt"), skipped.join("\n") + "\n")?;
             }
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
         }
@@ -75,19 +75,19 @@ impl<'p> Tree<'p> {
     }
 
     fn program(&self, tool: &str) -> PathBuf {
-        self.folder.join(format!("src/{}-{tool}", self.part.suite.peer))
+        self.dir.join(format!("src/{}-{tool}", self.part.suite.peer))
     }
 
     /// Edits the copy, because `run.tcl` has no options for ports, directives or skipped tests.
     fn adapt_instances(&mut self, directory: &str, ochre: &Path, skipped: &[String]) -> Result<()> {
-        let instances = self.folder.join("tests/instances.tcl");
+        let instances = self.dir.join("tests/instances.tcl");
         let text = fs::read_to_string(&instances)?
             .replace("_base_port 20000", &format!("_base_port {}", self.port + 1))
             .replace("_base_port 30000", &format!("_base_port {}", self.port + 300))
             .replace("_port_count 1024", "_port_count 250");
         fs::write(instances, text)?;
-        let folder = self.folder.join("tests").join(directory);
-        fs::create_dir_all(folder.join("tmp"))?;
+        let dir = self.dir.join("tests").join(directory);
+        fs::create_dir_all(dir.join("tmp"))?;
         if directory == "cluster" {
             let compat = self.part.suite.compat;
             let options = format!("--compat {compat} --io-threads 1 --enable-debug-command yes");
@@ -95,7 +95,7 @@ impl<'p> Tree<'p> {
             write_wrapper(&self.program("server"), &format!("{ochre:?} \"$@\" {options}"))?;
         }
         self.disabled = skipped.len();
-        skipped.iter().try_for_each(|name| disable_test(&folder.join("tests"), name))
+        skipped.iter().try_for_each(|name| disable_test(&dir.join("tests"), name))
     }
 
     /// Runs a unit, and leaves its output in the file `log`.
@@ -103,10 +103,7 @@ impl<'p> Tree<'p> {
         let compat = self.part.suite.compat;
         let output = File::create(log)?;
         let mut tcl = Command::new("tclsh");
-        tcl.current_dir(&self.folder)
-            .stdin(Stdio::null())
-            .stderr(output.try_clone()?)
-            .stdout(output);
+        tcl.current_dir(&self.dir).stdin(Stdio::null()).stderr(output.try_clone()?).stdout(output);
         if let Mode::Instances(directory) = self.part.mode {
             tcl.arg(format!("tests/{directory}/run.tcl")).args(["--single", &format!("*{unit}*")]);
         } else {
@@ -140,7 +137,7 @@ impl<'p> Tree<'p> {
     }
 
     fn start_server(&self, port: u16, loops: u8) -> Result<Group> {
-        let data = self.folder.join("data");
+        let data = self.dir.join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
         }
@@ -167,16 +164,16 @@ impl<'p> Tree<'p> {
 
 impl Drop for Tree<'_> {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            eprintln!("cannot remove {}: {error}", self.folder.display());
+        if let Err(error) = fs::remove_dir_all(&self.dir) {
+            eprintln!("cannot remove {}: {error}", self.dir.display());
         }
     }
 }
 
 /// Disables the named test in the copied suite.
-fn disable_test(folder: &Path, name: &str) -> Result<()> {
+fn disable_test(dir: &Path, name: &str) -> Result<()> {
     let head = format!("test \"{name}\" {{");
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_file() {
             let text = fs::read_to_string(&path)?;

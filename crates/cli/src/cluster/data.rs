@@ -30,7 +30,7 @@ pub(super) fn call(options: &Options, mut cluster: Cluster, command: &[Word]) ->
         cluster.unreachable.iter().filter(|(entry, _)| is_chosen(entry.is_primary())).count();
     for node in cluster.nodes.iter_mut().filter(|node| is_chosen(node.own.is_primary())) {
         let mut line = format!("{node}: ").into_bytes();
-        node.connection.patience = None;
+        node.connection.read_timeout = None;
         let reply = node.connection.call(command);
         let has_succeeded = reply.as_ref().is_ok_and(|reply| reply.error().is_none());
         if !has_succeeded {

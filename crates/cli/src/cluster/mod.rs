@@ -70,8 +70,8 @@ fn node(options: &Options, address: &str) -> Result<Target> {
     let mut target = options.target.at_address(address)?;
     target.db = 0;
     target.resp3 = false;
-    target.timeout.get_or_insert(nodes::PATIENCE);
-    target.patience = Some(target.timeout.unwrap_or_default().max(nodes::PATIENCE));
+    target.timeout.get_or_insert(nodes::TIMEOUT);
+    target.read_timeout = Some(target.timeout.unwrap_or_default().max(nodes::TIMEOUT));
     Ok(target)
 }
 
@@ -93,7 +93,7 @@ fn log_in(color: Option<u8>, line: &str) {
     let is_xterm = std::env::var("TERM").is_ok_and(|term| term.contains("xterm"));
     match color {
         Some(color) if is_xterm && out::has_colors() => {
-            out::styled(&format!("\x1b[{color};1m{}\n\x1b[0m", out::harmless(line.as_bytes())));
+            out::styled(&format!("\x1b[{color};1m{}\n\x1b[0m", out::sanitize(line.as_bytes())));
         }
         _ => crate::say!("{line}"),
     }

@@ -304,9 +304,9 @@ pub(super) fn migrate(
     command.extend_from_slice(keys);
 
     // The server keeps the time limit.
-    let patience = source.patience.take();
+    let read_timeout = source.read_timeout.take();
     let reply = source.call(&command);
-    source.patience = patience;
+    source.read_timeout = read_timeout;
     let Some(error) = reply?.error().map(text) else { return Ok(()) };
 
     let advice = if error.contains("BUSYKEY") {

@@ -13,10 +13,10 @@ use crate::target::Target;
 use crate::{out, warn};
 
 /// Time limit for connecting to a node, and for its replies.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time limit for connecting to a node that the cluster has marked as failed.
-const FAILED_PATIENCE: Duration = Duration::from_secs(2);
+const FAILED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One line of CLUSTER NODES.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -136,12 +136,12 @@ impl Node {
     fn open_listed(known: &Target, listed: &Entry) -> Result<Node> {
         let mut target = known.at_address(&listed.address)?;
         if listed.is("fail") {
-            target.timeout = Some(FAILED_PATIENCE);
-            target.patience = Some(FAILED_PATIENCE);
+            target.timeout = Some(FAILED_TIMEOUT);
+            target.read_timeout = Some(FAILED_TIMEOUT);
         }
         let mut node = Node::open(&target)?;
         anyhow::ensure!(node.own.id == listed.id, "{node} is another node now");
-        node.connection.patience = known.patience;
+        node.connection.read_timeout = known.read_timeout;
         Ok(node)
     }
 
@@ -302,7 +302,7 @@ impl Cluster {
             spinner.set_position(informed as u64);
             if informed == self.nodes.len() && self.agrees() {
                 return Ok(());
-            } else if started.elapsed() > 2 * PATIENCE {
+            } else if started.elapsed() > 2 * TIMEOUT {
                 bail!(
                     "The nodes do not agree after a minute. Check that they reach each other's cluster bus ports."
                 );

@@ -68,7 +68,7 @@ pub(super) fn reshard(options: &Options, mut cluster: Cluster) -> Result<()> {
         );
     }
 
-    carry_out(options, &mut cluster, &plan)
+    execute_plan(options, &mut cluster, &plan)
 }
 
 fn ask_sources() -> Result<String> {
@@ -126,10 +126,10 @@ pub(super) fn rebalance(options: &Options, mut cluster: Cluster) -> Result<()> {
         confirm(options, "Move these slots?")?;
     }
 
-    carry_out(options, &mut cluster, &plan)
+    execute_plan(options, &mut cluster, &plan)
 }
 
-fn carry_out(options: &Options, cluster: &mut Cluster, plan: &[Move]) -> Result<()> {
+fn execute_plan(options: &Options, cluster: &mut Cluster, plan: &[Move]) -> Result<()> {
     if !options.cluster.simulate {
         moves::run(options, cluster, plan)?;
         log("[OK] The slots have moved.");

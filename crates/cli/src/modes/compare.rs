@@ -121,7 +121,7 @@ impl Side {
 }
 
 /// The contents of a key on both sides.
-type Look = (Option<Contents>, Option<Contents>);
+type Sample = (Option<Contents>, Option<Contents>);
 
 /// The first difference between two readings of a key.
 fn difference(first: &Contents, second: &Contents) -> Option<String> {
@@ -152,17 +152,17 @@ fn is_same(first: &Option<Contents>, second: &Option<Contents>) -> bool {
 
 /// Whether the types differ, as they do when one side lacks the key. A key that expires before
 /// `until_ms` may be gone on one side only, and does not count.
-fn is_apart(look: &Look, until_ms: i64) -> bool {
+fn is_apart(sample: &Sample, until_ms: i64) -> bool {
     let lasts = |it: &Contents| it.expiry.is_none_or(|(at, _)| at > until_ms);
-    matches!(look, (Some(a), Some(b)) if a.kind != b.kind && lasts(a) && lasts(b))
+    matches!(sample, (Some(a), Some(b)) if a.kind != b.kind && lasts(a) && lasts(b))
 }
 
 /// A key that has differed in every comparison so far.
 struct Suspect {
     key: Word,
-    last: Look,
+    last: Sample,
     /// Whether the last two reads of the key gave the same contents.
-    is_still: bool,
+    is_unchanged: bool,
     is_always_apart: bool,
 }
 
@@ -185,7 +185,7 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    fn look(&mut self, keys: &[Word]) -> Result<Vec<Look>> {
+    fn sample(&mut self, keys: &[Word]) -> Result<Vec<Sample>> {
         let first = self.sides[0].read(keys, self.start)?;
         Ok(first.into_iter().zip(self.sides[1].read(keys, self.start)?).collect())
     }
@@ -213,8 +213,8 @@ impl Comparison<'_> {
                     let mut on_first = self.sides[0].has(&keys)?.into_iter();
                     keys.retain(|_| on_first.next() == Some(false));
                 }
-                for (look, key) in self.look(&keys)?.iter().zip(keys) {
-                    if is_same(&look.0, &look.1) {
+                for (sample, key) in self.sample(&keys)?.iter().zip(keys) {
+                    if is_same(&sample.0, &sample.1) {
                         self.counts.equal += 1;
                     } else {
                         self.suspects.insert(key);
@@ -222,7 +222,7 @@ impl Comparison<'_> {
                 }
 
                 if self.suspects.len() >= SUSPECTS_MAX {
-                    self.settle()?;
+                    self.recheck()?;
                 }
                 std::thread::sleep(self.options.interval);
                 if cursor == 0 {
@@ -234,9 +234,9 @@ impl Comparison<'_> {
     }
 
     /// Compares the differing keys again, and reports those that still differ.
-    fn settle(&mut self) -> Result<()> {
+    fn recheck(&mut self) -> Result<()> {
         let mut open = Vec::from_iter(std::mem::take(&mut self.suspects).into_iter().map(|key| {
-            Suspect { key, last: (None, None), is_still: false, is_always_apart: true }
+            Suspect { key, last: (None, None), is_unchanged: false, is_always_apart: true }
         }));
 
         for pause_ms in PAUSES_MS {
@@ -247,12 +247,12 @@ impl Comparison<'_> {
             // Slots may have moved since the last look.
             self.sides.iter_mut().try_for_each(Side::locate)?;
 
-            let looks = self.look(&Vec::from_iter(open.iter().map(|it| it.key.clone())))?;
+            let samples = self.sample(&Vec::from_iter(open.iter().map(|it| it.key.clone())))?;
             let soon_ms = self.start.elapsed().as_millis() as i64 + TOLERANCE_MS;
-            for (it, look) in open.iter_mut().zip(looks) {
-                it.is_still = is_same(&it.last.0, &look.0) && is_same(&it.last.1, &look.1);
-                it.is_always_apart &= is_apart(&look, soon_ms);
-                it.last = look;
+            for (it, sample) in open.iter_mut().zip(samples) {
+                it.is_unchanged = is_same(&it.last.0, &sample.0) && is_same(&it.last.1, &sample.1);
+                it.is_always_apart &= is_apart(&sample, soon_ms);
+                it.last = sample;
             }
             self.counts.equal +=
                 open.extract_if(.., |it| is_same(&it.last.0, &it.last.1)).count() as u64;
@@ -266,17 +266,17 @@ impl Comparison<'_> {
 
     /// Counts and prints a key that has differed in every comparison.
     fn report(&mut self, suspect: Suspect) {
-        let Suspect { key, last: look, is_still, is_always_apart } = suspect;
-        let (count, finding) = match look {
+        let Suspect { key, last: sample, is_unchanged, is_always_apart } = suspect;
+        let (count, finding) = match sample {
             (Some(a), Some(b))
-                if is_still && a.is_opaque() && a.kind == b.kind && a.value != b.value =>
+                if is_unchanged && a.is_opaque() && a.kind == b.kind && a.value != b.value =>
             {
                 (
                     &mut self.counts.opaque,
                     format!("not compared: the dumps of the {} differ", a.kind),
                 )
             }
-            (Some(a), Some(b)) if is_still || is_always_apart => {
+            (Some(a), Some(b)) if is_unchanged || is_always_apart => {
                 (&mut self.counts.different, difference(&a, &b).unwrap_or_default())
             }
             (Some(_), Some(_)) => {
@@ -341,7 +341,7 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
             Comparison { options, sides, db, start, suspects, counts: &mut counts, bar: &bar };
         comparison.scan(0)?;
         comparison.scan(1)?;
-        comparison.settle()?;
+        comparison.recheck()?;
     }
     drop(bar);
 

@@ -8,7 +8,7 @@ use ochre_resp::parse::Value;
 use super::keyspace::primaries;
 use crate::connection::{Connection, is_refusal};
 use crate::options::Options;
-use crate::out::harmless_line;
+use crate::out::sanitize_line;
 use crate::target::Target;
 use crate::{Reported, say};
 
@@ -16,7 +16,7 @@ use crate::{Reported, say};
 const EVENTS_ASKED: &str = "1000";
 const EVENTS_SHOWN: usize = 10;
 /// The silence after which the doctor gives up.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A map in a reply of RECORDER or RECOVER.
 #[derive(Debug, Clone)]
@@ -42,7 +42,7 @@ impl Record {
     /// The field `name` as text, in English.
     pub(super) fn text(&self, name: &str) -> String {
         let value = self.get(name).map(|it| it.items().and_then(<[Value]>::first).unwrap_or(it));
-        harmless_line(value.and_then(Value::bytes).unwrap_or_default())
+        sanitize_line(value.and_then(Value::bytes).unwrap_or_default())
     }
 
     pub(super) fn number(&self, name: &str) -> i64 {
@@ -97,7 +97,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     target.db = 0;
     target.resp3 = false;
     target.name = None;
-    target.patience = target.patience.or(Some(PATIENCE));
+    target.read_timeout = target.read_timeout.or(Some(TIMEOUT));
     if !options.follows_redirects {
         return examine(&target);
     }

@@ -22,9 +22,9 @@ const PROGRAMS: [(&str, &str); 6] = [
 ];
 
 pub(crate) fn install(words: &[Word]) -> Result<()> {
-    let (family, folder) = match Vec::from_iter(words.iter().map(Vec::as_slice))[..] {
+    let (family, dir) = match Vec::from_iter(words.iter().map(Vec::as_slice))[..] {
         [b"--as", family @ (b"redis" | b"valkey")] => (family, &b"/usr/local/bin"[..]),
-        [b"--as", family @ (b"redis" | b"valkey"), folder] => (family, folder),
+        [b"--as", family @ (b"redis" | b"valkey"), dir] => (family, dir),
         _ => bail!("Usage: ochre-cli install-links --as redis|valkey [DIRECTORY]"),
     };
     let own = std::env::current_exe().context("Cannot find this program's file")?;
@@ -32,7 +32,7 @@ pub(crate) fn install(words: &[Word]) -> Result<()> {
     // All names are checked first, so that a conflict creates no link.
     let mut links = Vec::new();
     for (name, program) in PROGRAMS {
-        let link = Path::new(OsStr::from_bytes(folder)).join(format!("{}-{name}", text(family)));
+        let link = Path::new(OsStr::from_bytes(dir)).join(format!("{}-{name}", text(family)));
         let target = own.with_file_name(program);
         if !target.exists() {
             say!("Leaving out {}: {} is not installed.", link.display(), target.display());

@@ -39,7 +39,7 @@ pub(super) fn run(options: &Options, key: &[u8]) -> Result<()> {
         let recall = recall_of(&mut connection, key, &vector, options.recall)?;
         recalls.push(recall);
         sum += recall;
-        if out::is_for_a_person() {
+        if out::is_interactive() {
             let mean = sum / recalls.len() as f64;
             out::styled(&format!(
                 "\x1b[0G\x1b[2KQueries: {} | Avg recall: {mean:.2}%",

@@ -11,7 +11,7 @@ use super::doctor::{Record, ago, each_server};
 use super::keyspace::primaries;
 use crate::connection::Connection;
 use crate::options::Options;
-use crate::out::harmless_line;
+use crate::out::sanitize_line;
 use crate::say;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -69,9 +69,9 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
             .with_context(|| format!("No deletion matches {which}. --recover alone lists them."))?;
 
         describe(deletion, &ago);
-        let is_doubtful = matches!(&*deletion.text("source"), "snapshot" | "interrupted-aof");
+        let is_inexact = matches!(&*deletion.text("source"), "snapshot" | "interrupted-aof");
         ensure!(
-            !is_doubtful || options.accepts_inexact || options.is_dry_run,
+            !is_inexact || options.accepts_inexact || options.is_dry_run,
             "Add --inexact to restore from it."
         );
 
@@ -136,7 +136,7 @@ fn report(job: &Record, is_preview: bool) -> Result<()> {
     say!("{verb} {restored} keys. Left alone, because they have been written since: {kept}.");
     for pattern in job.get("patterns").and_then(Value::items).unwrap_or_default() {
         if let Some([name, Value::Integer(keys)]) = pattern.items() {
-            say!("{keys:>12}  {}", harmless_line(name.bytes().unwrap_or_default()));
+            say!("{keys:>12}  {}", sanitize_line(name.bytes().unwrap_or_default()));
         }
     }
     match job.number("refused") {

@@ -10,7 +10,7 @@ use super::doctor::{Record, ago, each_server};
 use super::human;
 use crate::connection::{Connection, is_refusal, pairs};
 use crate::options::Options;
-use crate::out::harmless_line;
+use crate::out::sanitize_line;
 use crate::print::quote;
 use crate::say;
 
@@ -42,7 +42,7 @@ fn amount(value: &Value) -> u64 {
 }
 
 fn line(value: &Value) -> String {
-    harmless_line(value.bytes().unwrap_or_default())
+    sanitize_line(value.bytes().unwrap_or_default())
 }
 
 fn percent(part: u64, whole: u64) -> String {

@@ -20,7 +20,7 @@ const SLOW: Duration = Duration::from_millis(500);
 
 /// Time limit for the reply to a kill command. A busy server reads it only after
 /// `busy-reply-threshold`, 5 s by default.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ERASE_LINE: &str = "\r\x1b[K";
 
@@ -68,9 +68,9 @@ impl<'a> Waiter<'a> {
             {
                 // The script's reply follows, or the user can press Ctrl-C again.
                 let killed = self.side.with(session, |connection| {
-                    let usual = connection.patience.replace(KILL_PATIENCE);
+                    let usual = connection.read_timeout.replace(KILL_TIMEOUT);
                     connection.ask_line(kill)?;
-                    connection.patience = usual;
+                    connection.read_timeout = usual;
                     Ok(())
                 });
                 if let Err(error) = killed {

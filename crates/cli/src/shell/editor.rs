@@ -13,7 +13,7 @@ use reedline::{
 use super::history::History;
 use super::{Shared, Shell, lines};
 use crate::hints::{self, finished_words, sequence};
-use crate::out::harmless;
+use crate::out::sanitize;
 use crate::print::quote;
 use crate::words::spans;
 
@@ -76,7 +76,7 @@ impl Prompt {
         } else {
             (format!("{label} {text}"), Color::Red)
         };
-        Prompt { text: harmless(text.as_bytes()), color }
+        Prompt { text: sanitize(text.as_bytes()), color }
     }
 }
 
@@ -189,7 +189,7 @@ impl StatusLine for Shared {
         let time = shell
             .last_time
             .map(|time| format!("- last command {:.2} ms", time.as_secs_f64() * 1000.0));
-        let line = harmless(Vec::from_iter(facts.chain(time)).join(" ").as_bytes());
+        let line = sanitize(Vec::from_iter(facts.chain(time)).join(" ").as_bytes());
         dimmed(
             line.chars()
                 .filter(|it| *it != '\n')

@@ -44,7 +44,7 @@ const MANY_KEYS: u64 = 10_000;
 const SEEN_MAX: usize = 1000;
 
 /// Time limit of the shell's auxiliary connection, for connecting and for each reply.
-const SIDE_PATIENCE: Duration = Duration::from_secs(2);
+const SIDE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether input and output are a terminal that can move its cursor.
 pub(crate) fn is_possible() -> bool {
@@ -106,8 +106,8 @@ impl Side {
             None => {
                 let mut target = session.target.clone();
                 target.resp3 = false;
-                target.timeout = Some(SIDE_PATIENCE);
-                target.patience = Some(SIDE_PATIENCE);
+                target.timeout = Some(SIDE_TIMEOUT);
+                target.read_timeout = Some(SIDE_TIMEOUT);
                 target.connect()?
             }
         };
@@ -224,7 +224,7 @@ impl Observer for Messages<'_> {
 
     fn redirected(&mut self, slot: &str, address: &str) {
         self.text.extend(
-            out::harmless(
+            out::sanitize(
                 format!("-> Redirected to slot [{slot}] located at {address}\n").as_bytes(),
             )
             .bytes(),
@@ -235,11 +235,11 @@ impl Observer for Messages<'_> {
 impl Shell {
     /// Converts formatted output to text that is safe for the terminal.
     fn safe(&self, output: &[u8]) -> String {
-        if self.style.has_colors { text(output) } else { out::harmless(output) }
+        if self.style.has_colors { text(output) } else { out::sanitize(output) }
     }
 
     fn note(&self, line: &str) {
-        let line = out::harmless(line.as_bytes());
+        let line = out::sanitize(line.as_bytes());
         out::styled(&if self.style.has_colors {
             format!("{}\n", Color::Yellow.paint(line))
         } else {
@@ -257,7 +257,7 @@ impl Shell {
 
         let protocol = if self.prefers_resp3 || self.session.target.resp3 { "3" } else { "2" };
         let connection = self.session.connect()?;
-        connection.patience = Some(5 * SIDE_PATIENCE);
+        connection.read_timeout = Some(5 * SIDE_TIMEOUT);
         let hello = connection.call(&["HELLO", protocol]);
         // In HELLO, Ochre has the name of the peer that it stands in for.
         let is_admitted = hello.as_ref().is_ok_and(|hello| hello.error().is_none());

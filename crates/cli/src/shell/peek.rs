@@ -4,7 +4,7 @@ use anyhow::Result;
 use ochre_resp::parse::Value;
 
 use crate::connection::{Connection, string};
-use crate::out::harmless;
+use crate::out::sanitize;
 use crate::print::Style;
 
 /// For each type, the commands that read its length and its first elements.
@@ -53,5 +53,5 @@ pub(super) fn peek(connection: &mut Connection, key: &[u8], style: &Style) -> Re
             .map(|bytes| format!("{bytes} bytes of memory")),
     );
 
-    Ok([harmless(facts.join(", ").as_bytes()).as_bytes(), b"\n", &beginning].concat())
+    Ok([sanitize(facts.join(", ").as_bytes()).as_bytes(), b"\n", &beginning].concat())
 }

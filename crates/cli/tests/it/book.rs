@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 use crate::{CLI, cli, command, run};
 
@@ -77,7 +77,7 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
 
 #[test]
 fn the_books_commands_for_incidents_and_types_run() {
-    let files = ["at-3am", "types"].map(|folder| std::fs::read_dir(docs().join(folder)).unwrap());
+    let files = ["at-3am", "types"].map(|dir| std::fs::read_dir(docs().join(dir)).unwrap());
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
     let others = "start.md start.zh-CN.md if-you-know-redis.md if-you-know-redis.zh-CN.md \
         persistence.zh-CN.md expiry.zh-CN.md";
@@ -91,15 +91,15 @@ fn the_books_commands_for_incidents_and_types_run() {
 
 #[test]
 fn install_links_uses_redis_or_valkey_names_and_overwrites_nothing() {
-    let folder = Folder::new("links");
+    let dir = TempDir::new("links");
     let server = Server::ochre(&[]);
     let install =
-        |family| cli(&server, &format!("install-links --as {family} {}", folder.path().display()));
+        |family| cli(&server, &format!("install-links --as {family} {}", dir.path().display()));
     install("redis").ends(0, &["redis-server -> "]);
     install("redis").ends(0, &[]);
-    let mut ping = command(folder.join("redis-cli"), &format!("-p {} PING", server.port()));
+    let mut ping = command(dir.join("redis-cli"), &format!("-p {} PING", server.port()));
     run(&mut ping, b"").ends(0, &["PONG"]);
-    std::fs::write(folder.join("valkey-cli"), "mine").unwrap();
+    std::fs::write(dir.join("valkey-cli"), "mine").unwrap();
     install("valkey").ends(1, &["valkey-cli exists"]);
-    assert!(!folder.join("valkey-server").exists());
+    assert!(!dir.join("valkey-server").exists());
 }

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Folder, Program, Server, free_port};
+use ochre_testkit::{Program, Server, TempDir, free_port};
 
 use crate::{CLI, Ran, address, cli, command, run};
 
@@ -107,9 +107,9 @@ fn a_cluster_is_made_grown_and_shrunk() {
         world.manage("call", "echo hi --cluster-only-primaries").output.matches(": hi").count(),
         3
     );
-    let folder = Folder::new("cli-backup");
-    world.manage("backup", folder.path().to_str().unwrap()).ends(0, &["Backup created"]);
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 4);
+    let dir = TempDir::new("cli-backup");
+    world.manage("backup", dir.path().to_str().unwrap()).ends(0, &["Backup created"]);
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 4);
 }
 
 #[test]

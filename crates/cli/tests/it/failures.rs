@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::{Folder, Server, free_port};
+use ochre_testkit::{Server, TempDir, free_port};
 
 use crate::{CLI, Ran, cli, command, run};
 
@@ -50,12 +50,12 @@ fn no_further_line_runs_after_a_transaction_or_selected_database_is_lost() {
 
 #[test]
 fn certificates_are_checked() {
-    let folder = Folder::new("cli-tls");
+    let dir = TempDir::new("cli-tls");
     let port = free_port().to_string();
     let files = ["good", "other"].map(|name| {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let [certificate, key] =
-            ["crt", "key"].map(|kind| folder.join(format!("{name}.{kind}")).display().to_string());
+            ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")).display().to_string());
         std::fs::write(&certificate, identity.cert.pem()).unwrap();
         std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
         (certificate, key)

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 use crate::{CLI, cli, command, run};
 
@@ -91,13 +91,13 @@ fn a_snapshot_is_downloaded_whole_or_not_at_all() {
             &program,
             &["--repl-diskless-sync", is_diskless, "--repl-diskless-sync-delay", "0"],
         );
-        let folder = Folder::new("cli-rdb");
-        let file = folder.join("dump.rdb").display().to_string();
+        let dir = TempDir::new("cli-rdb");
+        let file = dir.join("dump.rdb").display().to_string();
         server.client().line("SET a 1");
         cli(&server, &format!("--rdb {file}")).ends(0, &["Transfer finished with success"]);
         server.client().line("ACL SETUSER default -sync");
         cli(&server, &format!("--rdb {file}")).ends(1, &["NOPERM"]);
-        let copy = Server::start(&Program::Redis7, &["--dir", folder.path().to_str().unwrap()]);
+        let copy = Server::start(&Program::Redis7, &["--dir", dir.path().to_str().unwrap()]);
         ochre_testkit::raw::wait_until("the copy has loaded", || {
             copy.client().shown("GET a") == "\"1\""
         });
@@ -107,10 +107,10 @@ fn a_snapshot_is_downloaded_whole_or_not_at_all() {
 #[test]
 fn the_debugger_of_redis_can_be_used() {
     let server = Server::start(&Program::Redis7, &[]);
-    let folder = Folder::new("cli-ldb");
-    std::fs::write(folder.join("a.lua"), "local x = 40 + 2\nreturn x + 1").unwrap();
+    let dir = TempDir::new("cli-ldb");
+    std::fs::write(dir.join("a.lua"), "local x = 40 + 2\nreturn x + 1").unwrap();
     let line =
-        format!("-p {} --ldb-sync-mode --eval {}", server.port(), folder.join("a.lua").display());
+        format!("-p {} --ldb-sync-mode --eval {}", server.port(), dir.join("a.lua").display());
     run(&mut command(CLI, &line), b"step\nprint x\ncontinue\n")
         .ends(0, &["<value> 42", "43", "session ended"]);
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ochre_testkit::server::{in_path, peer_binary};
-use ochre_testkit::{Folder, Server, skip};
+use ochre_testkit::{Server, TempDir, skip};
 
 use crate::{CLI, command, run};
 
@@ -101,9 +101,9 @@ const NEWER: &str = r#"--name worker client getname
 
 fn compare(peer: &Path, more: &str) {
     let server = Server::ochre(&[]);
-    let folder = Folder::new("cli-same");
-    let ours = folder.join("redis-cli");
-    let script = folder.join("script.lua");
+    let dir = TempDir::new("cli-same");
+    let ours = dir.join("redis-cli");
+    let script = dir.join("script.lua");
     std::os::unix::fs::symlink(CLI, &ours).unwrap();
     std::fs::write(&script, "return {KEYS, ARGV}").unwrap();
     let formatted = FORMATS

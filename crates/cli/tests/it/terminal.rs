@@ -4,22 +4,22 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use ochre_testkit::{Folder, Server};
+use ochre_testkit::{Server, TempDir};
 
 use crate::CLI;
 
 struct Terminal {
-    folder: Folder,
+    dir: TempDir,
     server: Server,
 }
 
 impl Terminal {
     fn open() -> Terminal {
         let terminal = Terminal {
-            folder: Folder::new("cli-tmux"),
+            dir: TempDir::new("cli-tmux"),
             server: Server::ochre(&["--enable-debug-command", "yes"]),
         };
-        let home = format!("HOME={}", terminal.folder.path().display());
+        let home = format!("HOME={}", terminal.dir.path().display());
         let client = [
             "env",
             &home,
@@ -40,7 +40,7 @@ impl Terminal {
     fn tmux(&self, args: &[&str]) -> String {
         let output = Command::new("tmux")
             .arg("-S")
-            .arg(self.folder.join("socket"))
+            .arg(self.dir.join("socket"))
             .args(args)
             .output()
             .unwrap();
@@ -96,7 +96,7 @@ fn typing_has_hints_completion_and_advice() {
     terminal.enter(":peek 购物车:1").answers(&["hash, length 1, no TTL"]);
     terminal.enter("keys * | tr 1 7").answers(&["购物车:7"]);
     terminal.enter("auth sesame").answers(&["OK"]);
-    let history = terminal.folder.join(".ochrecli_history");
+    let history = terminal.dir.join(".ochrecli_history");
     let saved = std::fs::read_to_string(&history).unwrap();
     assert!(saved.contains("get 购物车:1") && !saved.contains("sesame"), "{saved}");
     assert_eq!(history.metadata().unwrap().permissions().mode() & 0o777, 0o600);

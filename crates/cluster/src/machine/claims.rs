@@ -350,14 +350,14 @@ impl Machine {
     /// reads any new message.
     pub fn lease(&self) -> Millis {
         plant!(ServeInMinority, return Millis::MAX);
-        let patience = self.config.node_timeout.max(REJOIN_MIN);
+        let timeout = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
             _ if key == self.me => Millis::MAX,
             // A replica accepts no writes, so a PONG that gossip reports is sufficient.
             Some(at) if node.is_up() && self.my().facts.is_replica => {
-                at.max(node.pong_at.unwrap_or(at)) + patience
+                at.max(node.pong_at.unwrap_or(at)) + timeout
             }
-            Some(at) if node.is_up() => at + patience,
+            Some(at) if node.is_up() => at + timeout,
             _ => Millis::MIN,
         };
         let voting = self.nodes.iter().filter(|(_, node)| node.votes());

@@ -108,8 +108,8 @@ impl Machine {
             }
             // No replica has taken its slots in this time, so none will.
             Health::Failed => {
-                let patience = 2 * self.config.node_timeout;
-                if node.failed_at.is_some_and(|at| self.now - at <= patience) {
+                let timeout = 2 * self.config.node_timeout;
+                if node.failed_at.is_some_and(|at| self.now - at <= timeout) {
                     return;
                 }
                 Some("is reachable again and nobody is serving its slots after some time.".into())

@@ -208,13 +208,13 @@ impl Machine {
 
     /// Requests a DNS lookup of an unreachable node's host name.
     pub(super) fn look_up(&mut self, key: Key) {
-        let patience = self.config.node_timeout.max(1000);
+        let timeout = self.config.node_timeout.max(1000);
         let now = self.now;
         let started_at = self.started_at;
         let node = &mut self.nodes[key];
         let is_lost = node.facts.has_no_address || node.facts.health != Health::Up;
         let last = node.resolved_at.unwrap_or(started_at);
-        if is_lost && !node.facts.hostname.is_empty() && now - last >= patience {
+        if is_lost && !node.facts.hostname.is_empty() && now - last >= timeout {
             node.resolved_at = Some(now);
             self.out.push(Output::Resolve { host: node.facts.hostname.clone() });
         }
@@ -222,8 +222,8 @@ impl Machine {
 
     /// Probes the seed addresses while this node cannot reach a majority.
     pub(super) fn probe_seeds(&mut self) {
-        let patience = self.config.node_timeout.max(1000);
-        if self.lease() >= self.now || self.now - self.probed_at < patience {
+        let timeout = self.config.node_timeout.max(1000);
+        if self.lease() >= self.now || self.now - self.probed_at < timeout {
             return;
         }
         self.probed_at = self.now;

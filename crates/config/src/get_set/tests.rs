@@ -1,14 +1,14 @@
 //! Tests of CONFIG GET and SET; texts are those of redis-server 7.0.15.
 
 use super::*;
-use crate::store::Surroundings;
+use crate::store::Environment;
 use proptest::prelude::*;
 use std::path::PathBuf;
 
 const HERE: SetContext = SetContext { local_client: true, loading: false };
 
 fn fresh() -> Config {
-    Config::new(&Surroundings { cores: 4, folder: PathBuf::from("/start") })
+    Config::new(&Environment { cores: 4, dir: PathBuf::from("/start") })
 }
 
 fn error_of(config: &mut Config, words: &[&str], context: SetContext) -> String {

@@ -1,7 +1,7 @@
 //! Tests of the configuration file's syntax; error texts are those of redis-server 7.0.15.
 
 use super::*;
-use crate::store::Surroundings;
+use crate::store::Environment;
 use crate::table::id;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ impl Files for Fake {
         self.0.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        let inside = self.0.keys().filter_map(|p| p.strip_prefix(folder).ok());
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        let inside = self.0.keys().filter_map(|p| p.strip_prefix(dir).ok());
         Ok(inside.filter_map(|p| p.iter().next()).map(OsString::from).collect())
     }
 }
 
 fn fresh() -> Config {
-    Config::new(&Surroundings { cores: 4, folder: PathBuf::from("/start") })
+    Config::new(&Environment { cores: 4, dir: PathBuf::from("/start") })
 }
 
 fn loaded(text: &str) -> Config {

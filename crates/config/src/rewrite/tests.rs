@@ -3,7 +3,7 @@
 use super::*;
 use crate::get_set::SetContext;
 use crate::parse::{Files, load};
-use crate::store::Surroundings;
+use crate::store::Environment;
 use proptest::prelude::*;
 use std::ffi::OsString;
 use std::io;
@@ -22,7 +22,7 @@ impl Files for NoFiles {
 }
 
 fn fresh() -> Config {
-    Config::new(&Surroundings { cores: 4, folder: PathBuf::from("/start") })
+    Config::new(&Environment { cores: 4, dir: PathBuf::from("/start") })
 }
 
 fn loaded(text: &[u8]) -> Config {

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::get_set::SetContext;
-use crate::store::Surroundings;
+use crate::store::Environment;
 
 #[test]
 fn defaults_match_redis() {
-    let surroundings = Surroundings { cores: 20, folder: PathBuf::from("/srv") };
+    let surroundings = Environment { cores: 20, dir: PathBuf::from("/srv") };
     let settings = Settings::of(&Config::new(&surroundings));
     assert_eq!(settings.port, 6379);
     assert_eq!(settings.bind, ["*", "-::*"]);
@@ -21,7 +21,7 @@ fn defaults_match_redis() {
 
 #[test]
 fn changes_reach_the_next_snapshot() {
-    let surroundings = Surroundings { cores: 2, folder: PathBuf::from("/") };
+    let surroundings = Environment { cores: 2, dir: PathBuf::from("/") };
     let mut config = Config::new(&surroundings);
     let words = [
         "slowlog-log-slower-than",

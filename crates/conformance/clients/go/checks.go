@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-const patience = 60 * time.Second
+const timeout = 60 * time.Second
 
 // Runs the checks of the client with this name, and prints their outcomes in the form that the test reads.
 type checks string
@@ -56,7 +56,7 @@ func equal[T any](expected, actual T) {
 
 // Polls until the condition holds.
 func eventually(isSo func() bool) {
-	for deadline := time.Now().Add(patience); !isSo(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); !isSo(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			panic("waited in vain")
 		}

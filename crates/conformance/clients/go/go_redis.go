@@ -108,8 +108,8 @@ func goRedisGroups(checks checks, client redis.UniversalClient) {
 	checks.run("subscription", func(key string) {
 		subscription := client.SSubscribe(ctx, key)
 		defer subscription.Close()
-		must(subscription.ReceiveTimeout(ctx, patience))
+		must(subscription.ReceiveTimeout(ctx, timeout))
 		equal(1, must(client.SPublish(ctx, key, "hello").Result()))
-		equal("hello", must(subscription.ReceiveTimeout(ctx, patience)).(*redis.Message).Payload)
+		equal("hello", must(subscription.ReceiveTimeout(ctx, timeout)).(*redis.Message).Payload)
 	})
 }

@@ -3,7 +3,7 @@ import java.util.concurrent.Callable;
 
 /** Runs the checks of one client, and prints their outcomes in the form that the test reads. */
 record Checks(String client) {
-    private static final long PATIENCE_MS = 60_000;
+    private static final long TIMEOUT_MS = 60_000;
 
     interface Body {
         /** The key is the check's own. It has a hash tag, so longer names are in the same slot. */
@@ -46,7 +46,7 @@ record Checks(String client) {
 
     /** Polls until the value is the expected one. */
     static void becomes(Object expected, Callable<Object> actual) throws Exception {
-        long deadline = System.currentTimeMillis() + PATIENCE_MS;
+        long deadline = System.currentTimeMillis() + TIMEOUT_MS;
         while (!Objects.equals(expected, actual.call())) {
             if (System.currentTimeMillis() > deadline) {
                 throw new AssertionError("waited in vain for " + expected);

@@ -97,8 +97,8 @@ fn compat_of(reference: &Program) -> &'static [&'static str] {
 
 /// Pairs Ochre with a reference server or its transcript.
 fn recorded_pair(reference: &Program, options: &[&str]) -> Pair {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
-    Pair::recorded(&folder, reference, options, compat_of(reference))
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
+    Pair::recorded(&dir, reference, options, compat_of(reference))
 }
 
 /// Pairs Ochre's defaults with Redis 8.8 or its transcript.

@@ -37,7 +37,7 @@ fn server_of(replica: &Replica) -> Primary {
 }
 
 /// Updates the `replicaof` directive for CONFIG GET and CONFIG REWRITE.
-pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
+pub(crate) fn update_replicaof(engine: &Engine, primary: Option<&Primary>) {
     let mut config = engine.config.lock();
     let shown = primary.map(|primary| (primary.host.clone().into_bytes(), primary.port));
     config.replace(const { table::id("replicaof") }, Value::HostPort(shown));
@@ -103,7 +103,7 @@ pub fn refused(engine: &'static Engine, version: u64, why: &str) {
 }
 
 fn lead_again(engine: &'static Engine) {
-    show_primary(engine, None);
+    update_replicaof(engine, None);
     replication::promote(engine);
 }
 
@@ -151,7 +151,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
 
     *engine.failover.lock() = Some(Stage::InProgress);
     engine.host.log(&format!("Failover target is {}:{}", target.host, target.port));
-    show_primary(engine, Some(&target));
+    update_replicaof(engine, Some(&target));
     engine.primary_link.follow(target);
     engine.send_to_all(|| Message::Wake);
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 
 use ochre_replication::group::{Address, Config, ConnectedReplica, MARK, Membership, Party, Slots};
 
-use super::failover::show_primary;
+use super::failover::update_replicaof;
 use super::{group, history};
 use crate::engine::Engine;
 use crate::state::leader_term::{CommitPoint, LeaderTerm};
@@ -63,8 +63,8 @@ pub fn switch_off(engine: &Engine) {
 
 /// Waits until the group's thread has acted on `min-sync-replicas 0`, unless a slow command delays it.
 pub(crate) fn await_switch_off(engine: &Engine) {
-    const PATIENCE_MS: i64 = 2000;
-    let deadline = engine.host.boot_time() + PATIENCE_MS;
+    const TIMEOUT_MS: i64 = 2000;
+    let deadline = engine.host.boot_time() + TIMEOUT_MS;
     engine.group.changed.notify_all();
     while engine.group.is_on() && engine.host.boot_time() < deadline {
         engine.host.sleep(0.001);
@@ -208,7 +208,7 @@ pub fn turn_to(engine: &Engine, leader: Primary, version: u64) {
     engine
         .host
         .log(&format!("{host}:{port} leads this replica's group. Following it from now on."));
-    show_primary(engine, Some(&leader));
+    update_replicaof(engine, Some(&leader));
     engine.primary_link.follow(leader);
     engine.send_to_all(|| Message::Wake);
 }

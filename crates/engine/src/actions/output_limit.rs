@@ -30,7 +30,7 @@ pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usiz
 /// Whether the output limit of normal clients applies to this session.
 #[cold]
 pub(crate) fn applies(worker: &Worker, session: &Session) -> bool {
-    !worker.must_obey() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
+    !worker.is_replaying() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
 }
 
 /// Drops the output of a client that has reached the limit, and marks it for disconnection.

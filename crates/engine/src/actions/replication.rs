@@ -49,7 +49,7 @@ pub fn promote(engine: &'static Engine) {
     // This begins the election at once.
     group::with(engine, |_| ());
 
-    if engine.saves.has_trouble() {
+    if engine.saves.may_have_disk_error() {
         engine.host.log(
                 "This server is a primary now, but it could not save its data. It may refuse writes until a save \
                  succeeds: look at rdb_last_bgsave_status and aof_last_write_status in INFO persistence",
@@ -100,8 +100,8 @@ pub fn serve_waiting(engine: &Engine) {
 
     let mut waiting = engine.replicas.waiting.lock();
     waiting.retain(|(waiter, wait)| {
-        let is_in_vain = wait.local > Some(0) && !engine.settings().append_only;
-        if waiter.is_claimed() || !(is_in_vain || wait.is_met(engine)) {
+        let is_unsatisfiable = wait.local > Some(0) && !engine.settings().append_only;
+        if waiter.is_claimed() || !(is_unsatisfiable || wait.is_met(engine)) {
             return !waiter.is_claimed();
         }
 
@@ -111,7 +111,7 @@ pub fn serve_waiting(engine: &Engine) {
                 _ => Protocol::Resp2,
             };
             let mut reply = Vec::new();
-            if is_in_vain {
+            if is_unsatisfiable {
                 Reply::new(&mut reply, protocol).error(NO_AOF);
             } else {
                 wait.write(engine, &mut Reply::new(&mut reply, protocol));

@@ -19,7 +19,7 @@ use ochre_replication::lineage::{Lineage, Point, Relation};
 use super::history;
 use crate::actions::survey::{Reach, survey};
 use crate::engine::Engine;
-use crate::state::history::{Descent, SetAside, Start};
+use crate::state::history::{Descent, SafetyCopyFile, Start};
 
 /// The longest wait for a failover, in milliseconds.
 pub const YIELD_MS: i64 = 30_000;
@@ -53,7 +53,12 @@ pub fn note_expiry(engine: &Engine, deletions: &Effects) {
 
 /// Compares a replica's data with this primary's. If the replica is ahead, the primary may refuse
 /// writes and wait for a failover. `keeps_data` means that the replica would wait for that failover.
-pub(crate) fn judge(engine: &Engine, replica: &Lineage, keeps_data: bool, now_ms: i64) -> Relation {
+pub(crate) fn compare_with_replica(
+    engine: &Engine,
+    replica: &Lineage,
+    keeps_data: bool,
+    now_ms: i64,
+) -> Relation {
     let mut descent = history::descent(engine);
     let Descent { lineage, start, .. } = &mut *descent;
     let relation = replica.compare(lineage);
@@ -152,5 +157,5 @@ pub fn note_copy(engine: &Engine, file: String, unix_s: i64) {
     let text = phrase!("The data before a full synchronization is kept in {0}", file);
     engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());
     let keys = survey(engine, Reach::Within(0)).counts.keys();
-    *engine.history.set_aside.lock() = Some(SetAside { file, keys, unix_s });
+    *engine.history.set_aside.lock() = Some(SafetyCopyFile { file, keys, unix_s });
 }

@@ -37,7 +37,7 @@ const FAILED_TEXT: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
 /// The result of starting a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Begun {
+pub enum ShutdownStatus {
     /// The process is about to exit.
     Ends,
     /// The save failed, and the server keeps running.
@@ -56,7 +56,7 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
     log_replica_lag(engine, end);
 
     // The final save must not wait for a script that has nothing to lose.
-    engine.scripts.kill_harmless();
+    engine.scripts.kill_read_only();
     if !engine.host.save_before_end(engine, order.save) && !order.force {
         engine.host.log("Error trying to save the DB, can't exit.");
         engine.host.log("Errors trying to shut down the server. It keeps running.");
@@ -94,10 +94,10 @@ fn log_replica_lag(engine: &Engine, end: u64) {
 }
 
 /// Shuts down, or starts to wait for replicas. Joins a shutdown that is in progress.
-pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
+pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> ShutdownStatus {
     if order.safe && !order.force && engine.cluster.owns_slots() {
         engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
-        return Begun::Failed;
+        return ShutdownStatus::Failed;
     }
 
     let mut stage = engine.shutdown.lock();
@@ -107,7 +107,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
         let ends = is_final
             && order.save == LastSave::Never
             && finish(engine, Order { force: true, ..order });
-        return if ends { Begun::Ends } else { Begun::Waits };
+        return if ends { ShutdownStatus::Ends } else { ShutdownStatus::Waits };
     }
 
     let timeout_s = engine.settings().shutdown_timeout_s;
@@ -134,7 +134,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
 
     drop(stage);
     engine.send_to_all(|| Message::Wake);
-    Begun::Waits
+    ShutdownStatus::Waits
 }
 
 /// Whether the wait is over: the running commands have ended, and the replicas have their effects.
@@ -149,11 +149,11 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
         return is_late;
     }
     let end = engine.log.end();
-    let is_hopeless = |it: &Replica| {
+    let cannot_catch_up = |it: &Replica| {
         plant!(AwaitDiverged, return false);
         it.has_diverged.load(Ordering::Relaxed)
     };
-    is_late || engine.replicas.all().iter().all(|it| has_caught_up(it, end) || is_hopeless(it))
+    is_late || engine.replicas.all().iter().all(|it| has_caught_up(it, end) || cannot_catch_up(it))
 }
 
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.
@@ -174,13 +174,13 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
 }
 
 /// Runs the final stage of a shutdown. Only the thread that entered that stage calls this.
-fn finish_or_resume(engine: &'static Engine, order: Order) -> Begun {
+fn finish_or_resume(engine: &'static Engine, order: Order) -> ShutdownStatus {
     debug_assert!(engine.pauses.holds_writes(), "a write after the final save would be lost");
     if finish(engine, order) {
-        return Begun::Ends;
+        return ShutdownStatus::Ends;
     }
     resume_service(engine, &mut engine.shutdown.lock());
-    Begun::Failed
+    ShutdownStatus::Failed
 }
 
 /// Delays a signal's shutdown while periodic work is paused. Returns false if it was aborted
@@ -256,7 +256,7 @@ fn promote_replica(engine: &'static Engine, end: u64) {
 /// does. A separate connection needs a user who may run CLUSTER FAILOVER.
 fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), AskError> {
     let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.as_str()];
-    let mut uses_stream = engine.replicas.all().iter().all(|it| it.obeys_failover);
+    let mut uses_stream = engine.replicas.all().iter().all(|it| it.supports_failover);
     plant!(HandOverAsClient, uses_stream = false);
     if uses_stream {
         let mut bytes = Vec::new();

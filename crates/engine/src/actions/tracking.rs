@@ -62,7 +62,7 @@ pub fn start(engine: &Engine, session: &mut Session, mut tracking: Tracking) {
     }
     let sizes = tracking.prefixes.iter().map(|prefix| 2 * prefix.len() + PREFIX_BOOKS);
     tracking.prefix_bytes = sizes.sum();
-    show_interest(engine);
+    publish_interest(engine);
     session.info.set_flag(FLAG_TRACKING_BROKEN, false);
     session.info.set_flag(FLAG_TRACKING, true);
     session.info.set_flag(FLAG_TRACKING_BCAST, tracking.bcast);
@@ -78,13 +78,13 @@ pub fn stop(engine: &Engine, session: &mut Session) {
     for prefix in &tracking.prefixes {
         engine.tracking.prefixes.remove(prefix, session.id());
     }
-    show_interest(engine);
+    publish_interest(engine);
     session.info.set_flag(FLAG_TRACKING | FLAG_TRACKING_BCAST | FLAG_TRACKING_BROKEN, false);
     session.info.redirect.store(-1, Ordering::Relaxed);
 }
 
 /// Updates the flag that makes writers collect changed keys for BCAST clients.
-fn show_interest(engine: &Engine) {
+fn publish_interest(engine: &Engine) {
     if engine.tracking.prefixes.count() > 0 {
         engine.interest.fetch_or(Interest::PREFIXES, Ordering::Relaxed);
     } else {

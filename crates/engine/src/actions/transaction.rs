@@ -18,7 +18,7 @@ pub(crate) fn drop_watches(engine: &Engine, session: &mut Session) {
         // The name outlives the session if the shard is busy.
         let size = Uncounted::new(name.len());
         let held = (name, size);
-        engine.tidy_shard(Key::new(&held.0).hash, move |shard| {
+        engine.clean_up_shard(Key::new(&held.0).hash, move |shard| {
             let (name, _size) = &held;
             shard.unwatch(db, name, &flag);
         });
@@ -36,12 +36,12 @@ pub(crate) fn forget_watches(session: &mut Session) {
 /// Ends a transaction without running it.
 pub(crate) fn end(cx: &mut Context<'_>) {
     cx.session.multi = None;
-    show_multi(cx);
+    publish_multi(cx);
     drop_watches(cx.engine, cx.session);
 }
 
 /// Publishes the session's transaction state to other threads.
-pub(crate) fn show_multi(cx: &Context<'_>) {
+pub(crate) fn publish_multi(cx: &Context<'_>) {
     let info = &cx.session.info;
     let relaxed = Ordering::Relaxed;
     let (count, bytes) = match &cx.session.multi {

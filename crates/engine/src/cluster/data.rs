@@ -76,9 +76,9 @@ impl NodeData {
 }
 
 fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
-    let mut patience = IDLE;
+    let mut timeout = IDLE;
     loop {
-        let job = match queue.recv_timeout(patience) {
+        let job = match queue.recv_timeout(timeout) {
             Ok(job) => job,
             // A pause ends by itself when its time limit has passed.
             Err(RecvTimeoutError::Timeout) => Job::Resume,
@@ -114,19 +114,19 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                 engine.hold_writes(Holder::ClusterFailover, true);
                 engine.shards.barrier();
                 handle.writes_paused();
-                patience = limit;
+                timeout = limit;
             }
             Job::Resume => {
                 engine.hold_writes(Holder::ClusterFailover, false);
                 engine.send_to_all(|| Message::Wake);
-                patience = IDLE;
+                timeout = IDLE;
             }
         }
     }
 }
 
 /// Whether this primary reaches no majority of its group, while its replicas could form one.
-fn should_give_way(engine: &Engine) -> bool {
+fn should_step_down(engine: &Engine) -> bool {
     engine.group.is_on()
         && group::with(engine, |machine| machine.is_cut_off())
         && engine.cluster.replicas_up() > engine.settings().sync_replicas as u64
@@ -147,7 +147,7 @@ impl Server for NodeData {
                 offset: yielded.unwrap_or_else(|| self.engine.log.end()),
                 cleared_offset: restart::cleared_offset(self.engine),
                 awaits_failover: restart::is_yielding(self.engine, now_ms)
-                    || should_give_way(self.engine),
+                    || should_step_down(self.engine),
                 ..Facts::default()
             };
         }
@@ -181,7 +181,7 @@ impl Server for NodeData {
         self.ask(Job::Follow { primary, shard_change });
     }
 
-    fn secure_writes(&mut self) {
+    fn flush_writes(&mut self) {
         // Under the other policies, a stalled disk must not stop the heartbeats.
         let settings = &self.engine.settings();
         if settings.append_sync == ochre_config::snapshot::AppendSync::Always {
@@ -318,7 +318,7 @@ pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
         return;
     }
     let mut locked = engine.shards.lock_all();
-    if engine.group.is_on() && engine.log.follows() && !worker.must_obey() {
+    if engine.group.is_on() && engine.log.follows() && !worker.is_replaying() {
         // This node has stopped leading since the gate.
         return;
     }

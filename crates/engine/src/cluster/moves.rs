@@ -76,6 +76,6 @@ pub(crate) fn refuse(cx: &mut Context<'_>, import: &Move, why: &str) {
 }
 
 /// Appends a CLUSTER SYNCSLOTS message. Both source and target use this.
-pub fn say(out: &mut Vec<u8>, words: &[&str]) {
+pub fn push_syncslots(out: &mut Vec<u8>, words: &[&str]) {
     push_command(out, &[&["CLUSTER", "SYNCSLOTS"], words].concat());
 }

@@ -36,7 +36,7 @@ use super::client_of;
 use crate::actions::pubsub;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::gate::{self, Stop, says_it_writes};
+use crate::request::gate::{self, Stop, declares_writes};
 use crate::session::Session;
 use crate::state::clients::FLAG_READONLY;
 use crate::state::registry::Row;
@@ -238,7 +238,7 @@ fn decide(
 ) -> Result<(), Stop> {
     let slot = keys.slot;
     let settings = &cx.worker.runtime.settings.cluster;
-    let writes = || says_it_writes(cx, row, args);
+    let writes = || declares_writes(cx, row, args);
 
     // The source of an atomic migration writes to slots that this node does not own yet.
     if let Some(import) = cx.session.import.as_ref().filter(|it| it.has(slot) && !it.is_over()) {

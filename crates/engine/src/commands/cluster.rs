@@ -48,7 +48,7 @@ mod scan;
 mod stats;
 
 /// Maximum time that a transaction waits for a cluster change to reach the disk.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot");
 
@@ -359,7 +359,7 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "countkeysinslot" => return count_keys(cx, args),
         "getkeysinslot" => return name_keys(cx, args, row, &view),
         "flushslot" => return flush_slot(cx, args),
-        _ if cx.worker.must_obey() => return replicate::obey(cx, args, row, handle),
+        _ if cx.worker.is_replaying() => return replicate::obey(cx, args, row, handle),
         // An import takes shard locks, which a transaction or a script may hold already.
         "syncslots" if cx.held.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
@@ -514,7 +514,7 @@ fn order(
                 drop(answer.send(answers));
             }),
         );
-        let answers = answered.recv_timeout(PATIENCE).map_err(|_| {
+        let answers = answered.recv_timeout(TIMEOUT).map_err(|_| {
             ReplyError::fixed("ERR The cluster's state could not be written in time")
         })?;
         write(&answers, &mut cx.reply());

@@ -136,7 +136,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     reply.array(args.len() - 2);
     // A request can repeat a name that has a long description.
     token::stoppable(|| {
-        for name in args[2..].iter().take_while(|_| token::goes_on(1)) {
+        for name in args[2..].iter().take_while(|_| token::should_continue(1)) {
             match registry.by_called_name(name) {
                 Some(row) => describe(registry, compat, row, &mut reply),
                 None => reply.null(),
@@ -494,7 +494,7 @@ fn command_docs(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let mut reply = cx.reply();
     reply.map(chosen.len());
     token::stoppable(|| {
-        for row in chosen.into_iter().take_while(|_| token::goes_on(1)) {
+        for row in chosen.into_iter().take_while(|_| token::should_continue(1)) {
             docs::write(registry, row, &mut reply);
         }
     })?;

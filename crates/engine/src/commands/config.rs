@@ -95,12 +95,12 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if !args.len().is_multiple_of(2) {
         return Err(wrong_arity(&row.full_name));
     }
-    let loading = cx.engine.loading.is_on() || cx.engine.loading.is_aside();
+    let loading = cx.engine.loading.is_on() || cx.engine.loading.is_async();
     let context = SetContext { local_client: cx.session.info.is_local, loading };
     change(cx.engine, &args[2..], context)?;
     (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.versioned_runtime();
     if cx.runtime().settings.sync_replicas == 0 && cx.engine.group.is_on() && cx.held.is_none() {
-        admit::step_aside(cx);
+        admit::release_admission(cx);
         membership::await_switch_off(cx.engine);
     }
     cx.reply().ok();
@@ -111,7 +111,7 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
 /// rollback on failure. The configuration stays locked, so event loops see changes in order.
 pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> Result {
     let mut config = engine.config.lock();
-    let folder = Settings::of(&config).dir;
+    let dir = Settings::of(&config).dir;
     let change = config.set(pairs, context).map_err(|error| match error {
         SetError::Loading => loading_error(engine.settings().compat),
         other => text(&other),
@@ -119,7 +119,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
 
     if change.changed.contains(&DIR) {
         // Store an absolute path, which is valid from any working directory.
-        let path = folder.join(Settings::of(&config).dir);
+        let path = dir.join(Settings::of(&config).dir);
         config.replace(DIR, Value::Text(path.into_os_string().into_encoded_bytes()));
     }
 

@@ -92,7 +92,9 @@ fn ping(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     match args {
         [_] => cx.reply().pong(),
-        [_, message] if cx.worker.must_obey() => super::replication::group::obey_ping(cx, message)?,
+        [_, message] if cx.worker.is_replaying() => {
+            super::replication::group::replay_ping(cx, message)?
+        }
         [_, message] => cx.reply().bulk(message),
         _ => return Err(ochre_command::outcome::wrong_arity(row.spec.name)),
     }
@@ -229,7 +231,7 @@ fn select(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = ochre_command::args::int(args[1])?;
     if !(0..i64::from(cx.runtime().databases)).contains(&index) {
         plant!(IgnoreFailedSelect, return Err(DB_OUT_OF_RANGE));
-        if cx.worker.must_obey() {
+        if cx.worker.is_replaying() {
             // The next commands are not meant for the old database. The gate skips them.
             cx.session.select(u16::try_from(index).unwrap_or(u16::MAX));
         }

@@ -321,17 +321,17 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 /// data commands and stalls the primary's stream until the result is dropped. Fails during another
 /// load, whose data the reload would partly delete.
 fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'static, ()>)> {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         return Err(ReplyError::fixed("ERR only a client can reload the data"));
     }
     if cx.engine.group.is_on() {
         // The files may lack writes that this node has acknowledged.
         return Err(ReplyError::fixed("ERR the data cannot be reloaded with min-sync-replicas"));
     }
-    admit::step_aside(cx);
+    admit::release_admission(cx);
     let engine = cx.engine;
     let stream = engine.primary_link.applying.lock();
-    if engine.loading.is_on() || engine.loading.is_aside() {
+    if engine.loading.is_on() || engine.loading.is_async() {
         return Err(gate::loading_error(cx.worker.runtime.settings.compat));
     }
     let loading = engine.loading.begin(cx.worker.now.steady_ms / 1000, 0);
@@ -362,7 +362,7 @@ fn flush_all(cx: &mut Context<'_>) {
     for shard in locked.each_mut() {
         for index in shard.numbers() {
             shard.mark_db_changed(index, None, cx.worker.now.unix_ms);
-            cx.worker.bin.free_db(shard.take_db(index).0);
+            cx.worker.lazy_free.free_db(shard.take_db(index).0);
         }
     }
     tracking::invalidate_all(engine, &mut locked);

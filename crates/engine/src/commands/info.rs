@@ -33,10 +33,10 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::retryable(
 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])];
 
 /// Maximum time that INFO waits for busy shards, in milliseconds. Most scripts end much sooner.
-const PATIENCE_MS: u32 = 20;
-/// Replaces [`PATIENCE_MS`] while no command is known to be slow. The thread that holds the shard
+const TIMEOUT_MS: u32 = 20;
+/// Replaces [`TIMEOUT_MS`] while no command is known to be slow. The thread that holds the shard
 /// lock may only be preempted.
-const ADMITTED_PATIENCE_MS: u32 = 250;
+const ADMITTED_TIMEOUT_MS: u32 = 250;
 
 fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     let names = |name: &str| args[1..].iter().any(|word| is(word, name));
@@ -72,8 +72,8 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     cx.flush_counts();
     let reach = match &cx.held {
         Some(locked) if locked.holds_all() => Reach::Held(locked),
-        _ if is_admitted => Reach::Within(ADMITTED_PATIENCE_MS),
-        _ => Reach::Within(PATIENCE_MS),
+        _ if is_admitted => Reach::Within(ADMITTED_TIMEOUT_MS),
+        _ => Reach::Within(TIMEOUT_MS),
     };
 
     let mut is_quick_to_scan = false;

@@ -181,7 +181,7 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn advice(event: &str) -> &'static str {
     match event {
         "command" => "See SLOWLOG GET for the commands, and prefer ones that touch fewer elements.",
-        "fast-command" => "Cheap commands were slow: look for other work on these processors.",
+        "fast-command" => "Cheap commands were slow: look for other work on these CPUs.",
         "expire-cycle" => "Many keys expire at once: spread their times to live.",
         "eviction-cycle" => "Eviction had much to do: leave more room below maxmemory.",
         _ => "",

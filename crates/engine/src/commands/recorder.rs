@@ -26,7 +26,7 @@ use crate::state::registry::Row;
 /// The Redis version that introduced RECORDER and RECOVER: empty, because Redis lacks them.
 const SINCE: &str = "";
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE);
-const LOOKS: Flags =
+const READ_FLAGS: Flags =
     ADMIN.union(Flags::LOADING).union(Flags::ALLOW_BUSY).union(Flags::ALLOW_PAUSED);
 const ACTS: Flags = ADMIN.union(Flags::NO_MULTI).union(Flags::RECORDED);
 
@@ -54,7 +54,7 @@ pub const COMMANDS: &[SessionRow] = &[
             sub(
                 "events",
                 3,
-                LOOKS,
+                READ_FLAGS,
                 events,
                 "Returns recent events, such as configuration changes, snapshots and failovers.",
                 "count",
@@ -63,7 +63,7 @@ pub const COMMANDS: &[SessionRow] = &[
             sub(
                 "findings",
                 2,
-                LOOKS,
+                READ_FLAGS,
                 findings,
                 "Returns the problems that the doctor currently detects.",
                 "",
@@ -73,7 +73,7 @@ pub const COMMANDS: &[SessionRow] = &[
             sub(
                 "samples",
                 4,
-                LOOKS,
+                READ_FLAGS,
                 samples,
                 "Returns metric samples since a given time, at a resolution of 1, 10 or 60 \
                  seconds.",
@@ -83,7 +83,7 @@ pub const COMMANDS: &[SessionRow] = &[
             sub(
                 "slow",
                 3,
-                LOOKS,
+                READ_FLAGS,
                 slow,
                 "Returns the slow log, with the user, wait time and reply size of each entry.",
                 "count",
@@ -109,7 +109,7 @@ pub const COMMANDS: &[SessionRow] = &[
             sub(
                 "list",
                 2,
-                LOOKS,
+                READ_FLAGS,
                 list,
                 "Lists recent mass deletions, and the progress of their recovery.",
                 "",
@@ -276,13 +276,11 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let mut reply = cx.reply();
     reply.array(deletions.len());
     for it in deletions.iter().rev() {
-        let (source, folder) = match &it.hold {
+        let (source, dir) = match &it.hold {
             None => ("none", String::new()),
-            Some(hold) if hold.snapshot_s.is_some() => {
-                ("snapshot", hold.folder.display().to_string())
-            }
-            Some(hold) if hold.is_exact => ("aof", hold.folder.display().to_string()),
-            Some(hold) => ("interrupted-aof", hold.folder.display().to_string()),
+            Some(hold) if hold.snapshot_s.is_some() => ("snapshot", hold.dir.display().to_string()),
+            Some(hold) if hold.is_exact => ("aof", hold.dir.display().to_string()),
+            Some(hold) => ("interrupted-aof", hold.dir.display().to_string()),
         };
         let as_of_s = it.hold.as_ref().and_then(|hold| hold.snapshot_s).unwrap_or(it.began_s());
 
@@ -298,7 +296,7 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         put_numbers(&mut reply, &[("held-until", (it.last_s + hold_s) as u64)]);
         put_texts(
             &mut reply,
-            &[("command", it.verb.name()), ("source", source), ("folder", &folder)],
+            &[("command", it.verb.name()), ("source", source), ("directory", &dir)],
         );
         put_phrase(&mut reply, "text", &it.summary());
         put_who(&mut reply, &it.who);

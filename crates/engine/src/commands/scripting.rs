@@ -287,14 +287,14 @@ fn explain(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     found.sort_by_cached_key(|(_, name, (runs, _))| (Reverse(*runs), name.clone()));
     let mut reply = cx.reply();
     reply.array(found.len());
-    for (kind, name, (runs, doubt)) in found {
+    for (kind, name, (runs, proof_error)) in found {
         reply.map(3);
         reply.bulk(kind);
         reply.bulk(name);
         reply.bulk("exclusive_runs");
         reply.integer(runs as i64);
         reply.bulk("reason");
-        reply.bulk(doubt.to_string());
+        reply.bulk(proof_error.to_string());
     }
     Ok(())
 }

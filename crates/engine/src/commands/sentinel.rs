@@ -17,7 +17,7 @@ const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE);
 const COST: &str = "O(N) in the number of watched instances";
 
 const fn admin(name: &'static str, arity: i32) -> SessionRow {
-    SessionRow::new(name, arity, Flags::ADMIN, Group::Server, pass_on)
+    SessionRow::new(name, arity, Flags::ADMIN, Group::Server, forward)
 }
 
 const SUBCOMMANDS: &[SessionRow] = &[
@@ -139,7 +139,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         COST,
         "primary-name",
     ),
-    SessionRow::new("help", 2, ALWAYS, Group::Server, pass_on).docs(
+    SessionRow::new("help", 2, ALWAYS, Group::Server, forward).docs(
         "6.2.0",
         "Lists the subcommands and their syntax.",
         "O(1)",
@@ -162,7 +162,7 @@ pub(super) const COMMANDS: &[SessionRow] = &[
         3,
         ALWAYS.union(Flags::PUBSUB).union(Flags::FAST),
         Group::Pubsub,
-        pass_on,
+        forward,
     )
     .channels(Channels::First)
     .docs("2.0.0", "Takes the hello message of another sentinel.", "O(1)", "channel message"),
@@ -171,13 +171,13 @@ pub(super) const COMMANDS: &[SessionRow] = &[
         1,
         ALWAYS.union(Flags::NOSCRIPT).union(Flags::FAST),
         Group::Server,
-        pass_on,
+        forward,
     )
     .also(Categories::ADMIN.union(Categories::DANGEROUS))
     .docs("2.8.12", "Lists the watched primaries.", COST, ""),
 ];
 
-fn pass_on(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn forward(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let sentinel =
         *cx.engine.sentinel.get().ok_or(ReplyError::fixed("ERR the sentinel has not started"))?;
     sentinel.command(args, &mut cx.reply());

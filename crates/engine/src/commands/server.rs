@@ -8,7 +8,7 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 
-use crate::actions::shutdown::{self, Begun};
+use crate::actions::shutdown::{self, ShutdownStatus};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::request::blocking;
@@ -157,9 +157,9 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         cx.worker.runner.leave();
     }
     match shutdown::begin(cx.engine, order, cx.worker.now.steady_ms) {
-        Begun::Ends => cx.session.close_after_reply = true,
-        Begun::Failed => return Err(shutdown::FAILED),
-        Begun::Waits => return wait_for_end(cx, row),
+        ShutdownStatus::Ends => cx.session.close_after_reply = true,
+        ShutdownStatus::Failed => return Err(shutdown::FAILED),
+        ShutdownStatus::Waits => return wait_for_end(cx, row),
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
 
-use crate::actions::transaction::{drop_watches, end, forget_watches, show_multi};
+use crate::actions::transaction::{drop_watches, end, forget_watches, publish_multi};
 use crate::actions::{monitor, output_limit};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
@@ -81,7 +81,7 @@ fn multi(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         return Err(nested(cx, "multi", "ERR MULTI calls can not be nested"));
     }
     cx.session.multi = Some(Multi::default());
-    show_multi(cx);
+    publish_multi(cx);
     cx.reply().ok();
     Ok(())
 }
@@ -152,7 +152,7 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     let Some(multi) = cx.session.multi.take() else {
         return Err(ReplyError::fixed("ERR EXEC without MULTI").into());
     };
-    show_multi(cx);
+    publish_multi(cx);
     if multi.aborted {
         drop_watches(cx.engine, cx.session);
         return Err(ReplyError::fixed(
@@ -165,7 +165,7 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
         // EXEC runs again, so the transaction must be as it was.
         cx.session.multi = Some(multi);
         cx.session.watches = watches;
-        show_multi(cx);
+        publish_multi(cx);
         return Err(retry.into());
     }
     Ok(())
@@ -230,7 +230,7 @@ fn run_queue(
     if is_long && is_only_data {
         keys.sort_unstable_by_key(|key| key.name);
         keys.dedup_by_key(|key| key.name);
-        detach::hurry(engine, cx.worker);
+        detach::request_hand_off(engine, cx.worker);
         detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
     }
 

@@ -49,7 +49,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         clock: worker.access_clock(),
     };
     let start = engine.host.ticks_ns();
-    let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
+    let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
 
     let room = loop {
@@ -81,7 +81,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
             break Ok(Room::Enough);
         }
         // After the time budget the command proceeds, as in Redis while eviction makes progress.
-        if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
+        if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > timeout {
             break Ok(Room::Evicting);
         }
     };
@@ -92,7 +92,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
 
 /// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited
 /// at 100. Each step above 10 adds 15%.
-fn patience_ns(tenacity: u32) -> u64 {
+fn timeout_ns(tenacity: u32) -> u64 {
     match tenacity {
         0..=10 => 50_000 * u64::from(tenacity),
         11..=99 => (500_000.0 * 1.15f64.powi(tenacity as i32 - 10)) as u64,

@@ -75,7 +75,9 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
         let walk = PrefixWalk { db, keys, is_cancelled: false.into(), usage: usage.clone().into() };
         let walk = Arc::new(walk);
         let shared = Arc::clone(&walk);
-        match engine.host.run_aside("memory-walk", Box::new(move || walker.finish(engine, &shared)))
+        match engine
+            .host
+            .spawn_blocking("memory-walk", Box::new(move || walker.finish(engine, &shared)))
         {
             Ok(()) => walks.push(walk),
             Err(error) => engine.host.log(&format!("Cannot start the walk over the keys: {error}")),

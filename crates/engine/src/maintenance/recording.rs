@@ -16,24 +16,24 @@ use ochre_observe::words::Phrase;
 
 use crate::actions::survey;
 use crate::engine::Engine;
-use crate::state::past::{Situation, Totals};
+use crate::state::past::{ObservedState, Totals};
 use crate::state::primary_link::LinkState;
 
 /// Adds a sample and the events since the last call.
 pub fn record(engine: &Engine, now: Now) {
     survey::renew(engine, now);
     let (totals, slowest_ns) = totals(engine, now);
-    let situation = situation(engine);
+    let observed_state = observed_state(engine);
     let before = engine.past.last.lock().take();
     if let Some((totals_before, situation_before)) = before {
         let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
         let sample = Sample { slowest_us, ..sample(engine, &totals_before, &totals) };
         engine.past.recorder.lock().add(&sample);
-        for (kind, text) in changes(&situation_before, &situation) {
+        for (kind, text) in changes(&situation_before, &observed_state) {
             engine.past.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
         }
     }
-    *engine.past.last.lock() = Some((totals, situation));
+    *engine.past.last.lock() = Some((totals, observed_state));
 }
 
 /// Reads the counters, and takes the time of the slowest command in nanoseconds.
@@ -95,12 +95,12 @@ fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
     }
 }
 
-fn situation(engine: &Engine) -> Situation {
+fn observed_state(engine: &Engine) -> ObservedState {
     let saves = engine.saves.state();
     let replicas = engine.replicas.all();
     let online = replicas.iter().filter(|replica| replica.online.load(Relaxed));
 
-    let mut situation = Situation {
+    let mut observed_state = ObservedState {
         primary: engine.primary_link.primary().map(|it| format!("{}:{}", it.host, it.port)),
         is_linked: engine.primary_link.view().state == LinkState::Connected,
         replicas: online.map(|it| format!("{}:{}", it.ip, it.port.load(Relaxed))).collect(),
@@ -111,20 +111,20 @@ fn situation(engine: &Engine) -> Situation {
         rewrite_failed: saves.failed_rewrites > 0,
         aof_failed: engine.saves.aof_error().is_some(),
         backup_failed: !saves.backup.error.is_empty(),
-        ..Situation::default()
+        ..ObservedState::default()
     };
 
     if let Some(view) = engine.cluster.handle().map(|handle| handle.view()) {
         let failed = view.nodes.iter().filter(|node| node.health == Health::Failed);
-        situation.failed_nodes =
+        observed_state.failed_nodes =
             failed.map(|it| format!("{}:{}", it.ip, it.port.max(it.tls_port))).collect();
-        situation.slots = view.me().ranges.iter().map(|(a, b)| usize::from(b - a) + 1).sum();
-        situation.is_cluster_down = !view.is_ok;
+        observed_state.slots = view.me().ranges.iter().map(|(a, b)| usize::from(b - a) + 1).sum();
+        observed_state.is_cluster_down = !view.is_ok;
     }
-    situation
+    observed_state
 }
 
-fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
+fn changes(before: &ObservedState, now: &ObservedState) -> Vec<(Kind, Phrase)> {
     let mut events = Vec::new();
     let mut add = |kind, text| events.push((kind, text));
 

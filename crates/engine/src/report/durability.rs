@@ -31,7 +31,7 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
 
     fields!(out,
         LOADING: engine.loading.is_on(),
-        ASYNC_LOADING: engine.loading.is_aside(),
+        ASYNC_LOADING: engine.loading.is_async(),
         CURRENT_COW_PEAK: 0,
         CURRENT_COW_SIZE: 0,
         CURRENT_COW_SIZE_AGE: 0,

@@ -72,7 +72,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         SERVER_MODE: server.engine.mode(),
         OS: facts.os,
         ARCH_BITS: usize::BITS,
-        MONOTONIC_CLOCK: "processor counter",
+        MONOTONIC_CLOCK: "CPU counter",
         MULTIPLEXING_API: "epoll",
         ATOMICVAR_API: "rust",
         GCC_VERSION: "0.0.0",
@@ -238,7 +238,7 @@ pub(super) fn modules(_: &Observed, out: &mut Report) {
 }
 
 pub(super) fn search(server: &Observed, out: &mut Report) {
-    for (name, figure) in server.engine.services.all().iter().flat_map(|it| it.figures()) {
+    for (name, figure) in server.engine.services.all().iter().flat_map(|it| it.info_fields()) {
         out.add_row(Table::SEARCH, name, figure.into());
     }
 }

@@ -351,7 +351,7 @@ pub(crate) fn restart(cx: &mut Context<'_>, start: usize, scope: Scope<'_>) -> R
 /// thread blocks. Returns whether the command can be retried now.
 #[cold]
 pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         cx.worker.runner.leave();
         cx.engine.shards.block(&mut cx.session.ticket, need, obstacle);
         return !cx.engine.is_stopping();
@@ -367,7 +367,7 @@ pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool
 
 /// Gives up the command's admission and its place in the wait queue, so that no other thread waits
 /// for it. A handler calls this before it waits for another thread.
-pub(crate) fn step_aside(cx: &mut Context<'_>) {
+pub(crate) fn release_admission(cx: &mut Context<'_>) {
     end_wait(cx);
     cx.worker.runner.leave();
 }
@@ -375,7 +375,7 @@ pub(crate) fn step_aside(cx: &mut Context<'_>) {
 /// Removes a command from the admission queue, and adds its wait to the statistics.
 #[cold]
 pub(crate) fn end_wait(cx: &mut Context<'_>) {
-    if cx.session.ticket.take().is_some() && !cx.worker.must_obey() {
+    if cx.session.ticket.take().is_some() && !cx.worker.is_replaying() {
         let waited_us =
             cx.engine.host.ticks_ns().saturating_sub(cx.session.waiting_since_ns) / 1000;
         cx.session.waited_us = waited_us;

@@ -49,8 +49,13 @@ pub struct Applier {
 
 impl Applier {
     /// Creates an applier for the pseudo-client `info`, with `db` selected.
-    pub fn new(engine: &'static Engine, bin: LazyFree, info: Arc<ClientInfo>, db: DbIndex) -> Self {
-        let mut worker = Worker::new(engine, 0, bin, info.id);
+    pub fn new(
+        engine: &'static Engine,
+        lazy_free: LazyFree,
+        info: Arc<ClientInfo>,
+        db: DbIndex,
+    ) -> Self {
+        let mut worker = Worker::new(engine, 0, lazy_free, info.id);
         worker.source = Source::Primary;
         worker.follows = true;
         info.set_flag(FLAG_PRIMARY, true);
@@ -87,7 +92,7 @@ impl Applier {
 
 /// Removes all data and functions before another server's data is loaded. This ends the replication
 /// history. The old tables are freed on the calling thread, or in the background (`lazy`).
-pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
+pub fn empty(engine: &'static Engine, lazy_free: &LazyFree, now: Now, lazy: bool) {
     let mut tables = Vec::new();
     {
         let mut locked = engine.shards.lock_all();
@@ -117,7 +122,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
 
     for table in tables {
         if lazy {
-            bin.free_db(table);
+            lazy_free.free_db(table);
         }
     }
 }
@@ -127,7 +132,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
 /// thread, or in the background (`lazy`).
 pub fn exchange(
     engine: &'static Engine,
-    bin: &LazyFree,
+    lazy_free: &LazyFree,
     lazy: bool,
     now: Now,
     fresh: Vec<Vec<Db>>,
@@ -155,7 +160,7 @@ pub fn exchange(
 
     for table in tables {
         if lazy {
-            bin.free_db(table);
+            lazy_free.free_db(table);
         }
     }
 }

@@ -222,7 +222,7 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
         command.row = match last {
             Some((name, row)) if name == args[0] => Some(row),
             // The primary and files use the original names of renamed commands.
-            _ if cx.worker.must_obey()
+            _ if cx.worker.is_replaying()
                 && let Some(row) = registry.resolve(args) =>
             {
                 Some(row)
@@ -296,7 +296,7 @@ fn run_all(
     let all_args = &operands.args[..];
     let all_keys = &operands.keys[..];
     let engine = cx.engine;
-    let obeys = cx.worker.must_obey();
+    let is_replaying = cx.worker.is_replaying();
     let mut gate = None;
     let mut consumed = 0;
     let mut prefetched = 0;
@@ -311,16 +311,16 @@ fn run_all(
         let keys = &all_keys[command.keys.clone()];
         let reply_start = cx.out.end();
         let pending = cx.out.pending();
-        if obeys {
+        if is_replaying {
             obey::begin(cx, command.row, &input[consumed..command.end]);
         }
 
         // A TTL counts from now, however long the commands before took.
         cx.worker.catch_up(engine, start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
-        if obeys && step == Step::Wait {
+        if is_replaying && step == Step::Wait {
             obey::put_back(cx, command.end - consumed);
-        } else if obeys {
+        } else if is_replaying {
             obey::end(cx, reply_start);
         }
         debug_assert!(cx.worker.work.ready.is_empty(), "{:?} left blocked clients", command.row);

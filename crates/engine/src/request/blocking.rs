@@ -46,7 +46,7 @@ use crate::state::registry::Row;
 use crate::state::replicas::AckWait;
 
 /// Whether the key with this hash is locked and attached.
-fn is_at_hand(locked: &Locked<'_>, hash: u64) -> bool {
+fn is_accessible(locked: &Locked<'_>, hash: u64) -> bool {
     locked.holds(hash) && !locked.shard(hash).misses(hash)
 }
 
@@ -235,7 +235,7 @@ fn serve_readers(
         // so the reply has them all: a client that continues with `$` would never see what was
         // omitted.
         let locked = &*data.locked;
-        let all = waiting::narrow(&args, |name| is_at_hand(locked, Key::new(name).hash));
+        let all = waiting::narrow(&args, |name| is_accessible(locked, Key::new(name).hash));
         replies.push((waiter.event_loop, serve_one(engine, data, &all.unwrap_or(one), &waiter)));
     }
 }
@@ -266,8 +266,10 @@ fn serve_one(
         }
         let call = Call { row, args, keys: &[], may_block: false };
         // The writer's budget does not limit the waiter's reply.
-        let result = token::apart(|| call_handler(data, call, Reply::new(&mut reply, protocol)));
-        result.map_err(|error| as_told_to_waiters(data, args, error))
+        let result = token::with_separate_budget(|| {
+            call_handler(data, call, Reply::new(&mut reply, protocol))
+        });
+        result.map_err(|error| error_for_waiters(data, args, error))
     });
 
     if let Err(error) = result {
@@ -280,7 +282,7 @@ fn serve_one(
 }
 
 /// The error that ends a wait. Redis 7.0 has a special error for a stream that is gone.
-fn as_told_to_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) -> ReplyError {
+fn error_for_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) -> ReplyError {
     let [name, .., key, _] = args else { return error };
     if data.env.compat != Compat::Redis70 || !is(name, "xreadgroup") {
         return error;
@@ -305,7 +307,7 @@ pub(crate) fn release(engine: &'static Engine, session: &mut Session) -> Option<
         waiter.claim();
         for (at, name) in waiter.command.keys.iter().enumerate() {
             let waiter = Arc::clone(waiter);
-            engine.tidy_shard(Key::new(name).hash, move |shard| {
+            engine.clean_up_shard(Key::new(name).hash, move |shard| {
                 shard.forget_waiter(waiter.command.db, &waiter.command.keys[at], &waiter);
             });
         }

@@ -96,7 +96,7 @@ pub(crate) fn check_turn(
 
 /// Asks for another thread to take over the event loop at once. Without that, the watchdog needs some
 /// milliseconds to notice a slow command. With it, a quick command pays about 10 microseconds.
-pub(crate) fn hurry(engine: &Engine, worker: &Worker) {
+pub(crate) fn request_hand_off(engine: &Engine, worker: &Worker) {
     if worker.has_event_loop {
         engine.host.takes_long(worker.index);
     }
@@ -145,7 +145,7 @@ pub(crate) fn end(
     token::set_detached(false);
     for (db, name) in &changes {
         worker.with_data(engine, locked, Caller::server(*db), |data| {
-            data.tell_blocked_and_watching(Key::new(name));
+            data.notify_blocked_and_watching(Key::new(name));
         });
     }
 }

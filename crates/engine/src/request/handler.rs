@@ -90,7 +90,7 @@ pub(crate) fn run_data(
     let caller = Caller { db: session.db, no_touch: session.no_touch, user };
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
     // The primary does not know the keys of a writable replica, so the replica expires them.
-    if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
+    if worker.follows && !worker.is_replaying() && call.row.spec.flags.contains(Flags::WRITE) {
         worker.own_keys.remember(worker.role_version, locked, call.keys);
     }
     if session.tracking.is_some() && call.row.spec.flags.contains(Flags::READONLY) {

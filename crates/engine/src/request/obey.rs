@@ -42,7 +42,7 @@ pub(crate) fn allow_all(session: &mut Session) {
 #[cold]
 fn warn_of_disk(cx: &Context<'_>) {
     if gate::disk_error(cx.engine, &cx.runtime().settings).is_some()
-        && cx.engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
+        && cx.engine.saves.is_warning_due(cx.worker.now.steady_ms)
     {
         let text = "Replica is applying a command even though it is unable to write to disk.";
         cx.engine.host.log(text);
@@ -65,13 +65,13 @@ fn selects(row: Option<&Row>) -> bool {
 pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
     let engine = cx.engine;
     let text = shown(&error.0);
-    cx.worker.obeyed.error = Some(text.clone());
+    cx.worker.replay_outcome.error = Some(text.clone());
 
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = is_replica && engine.loading.is_on();
     if cx.worker.source == Source::File && stops(row, refused) && !is_skipped {
-        cx.worker.obeyed.refusal.get_or_insert(text);
+        cx.worker.replay_outcome.refusal.get_or_insert(text);
         return;
     }
 
@@ -91,7 +91,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     }
 
     if engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN
-        || engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
+        || engine.saves.is_warning_due(cx.worker.now.steady_ms)
     {
         // Alerts look for this mark of Redis and Valkey.
         engine.host.log(&format!("== CRITICAL == {line}"));
@@ -121,7 +121,7 @@ fn shown(text: &str) -> String {
 /// Prepares a replicated or replayed command, whose raw bytes are `raw`.
 pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
     if cx.worker.source == Source::Primary {
-        if cx.engine.saves.has_trouble()
+        if cx.engine.saves.may_have_disk_error()
             && row.is_some_and(|row| row.spec.flags.contains(Flags::WRITE))
         {
             warn_of_disk(cx);
@@ -150,8 +150,9 @@ pub(crate) fn put_back(cx: &mut Context<'_>, length: usize) {
 /// Finishes a replicated or replayed command and discards its reply, which starts at `reply_start`.
 pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
     cx.out.retract(reply_start);
-    cx.worker.obeyed.count += 1;
-    cx.session.close_after_reply = cx.worker.obeyed.refusal.is_some() || cx.worker.is_abandoned;
+    cx.worker.replay_outcome.count += 1;
+    cx.session.close_after_reply =
+        cx.worker.replay_outcome.refusal.is_some() || cx.worker.is_abandoned;
     if cx.worker.source == Source::Primary && cx.session.multi.is_none() {
         commit::log(cx.engine, &mut cx.worker.work, cx.session.db);
     }

@@ -49,15 +49,20 @@ impl Refusal {
 
 impl Replay {
     /// Creates a replay whose commands see the time `now`.
-    pub fn new(engine: &'static Engine, bin: LazyFree, now: Now) -> Self {
-        Self::counted_by(engine, 0, bin, now)
+    pub fn new(engine: &'static Engine, lazy_free: LazyFree, now: Now) -> Self {
+        Self::counted_by(engine, 0, lazy_free, now)
     }
 
     /// Creates one of several concurrent replays. Its commands are counted as those of event loop
     /// `index`, modulo the number of loops.
-    pub fn counted_by(engine: &'static Engine, index: usize, bin: LazyFree, now: Now) -> Self {
+    pub fn counted_by(
+        engine: &'static Engine,
+        index: usize,
+        lazy_free: LazyFree,
+        now: Now,
+    ) -> Self {
         let index = index % engine.mailboxes.len().max(1);
-        let mut worker = Worker::new(engine, index as u16, bin, 0);
+        let mut worker = Worker::new(engine, index as u16, lazy_free, 0);
         worker.now = now;
         worker.source = Source::File;
         let mut session = Session::new(ClientInfo::internal().into(), true);
@@ -67,7 +72,7 @@ impl Replay {
 
     /// Runs complete commands, encoded as a client sends them, up to the first that is refused.
     pub fn run(&mut self, bytes: &mut [u8]) -> Result<(), Refusal> {
-        self.worker.obeyed = Default::default();
+        self.worker.replay_outcome = Default::default();
         let done = process(
             self.engine,
             &mut self.worker,
@@ -76,8 +81,8 @@ impl Replay {
             bytes,
             &mut self.out,
         );
-        let at = self.worker.obeyed.count;
-        if let Some(reason) = self.worker.obeyed.refusal.take() {
+        let at = self.worker.replay_outcome.count;
+        if let Some(reason) = self.worker.replay_outcome.refusal.take() {
             return Err(Refusal { at: at - 1, reason });
         }
         if done.broken || done.consumed != bytes.len() {
@@ -91,7 +96,7 @@ impl Replay {
         let mut request = Vec::new();
         push_command(&mut request, args);
         self.run(&mut request).map_err(|refusal| ReplyError::new(refusal.reason))?;
-        match self.worker.obeyed.error.take() {
+        match self.worker.replay_outcome.error.take() {
             Some(text) => Err(ReplyError::new(text)),
             None => Ok(()),
         }

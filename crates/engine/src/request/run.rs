@@ -97,7 +97,7 @@ fn attempt<'a>(
 
     // A query keeps its permit until it has run.
     let mut _permit = None;
-    if services::has_say(cx, row) {
+    if services::needs_admission(cx, row) {
         match services::admit(cx, row, args) {
             services::Verdict::Run => {}
             services::Verdict::RunQuery(permit) => _permit = Some(permit),
@@ -136,7 +136,7 @@ fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -
     let output_before = cx.out.allocated();
     let result = run(cx);
     // The reply belongs to the connection, which declares it at the end of its turn.
-    working.pass_on(cx.out.allocated() as i64 - output_before as i64);
+    working.transfer_to_parent(cx.out.allocated() as i64 - output_before as i64);
     result
 }
 
@@ -166,7 +166,7 @@ fn pass_barrier(cx: &mut Context<'_>) {
     cx.worker.runner.leave();
     // The runner has left, so the barrier does not wait for this command itself.
     let version = cx.engine.shards.raise_version();
-    if cx.session.wait.is_none() && !cx.worker.must_obey() {
+    if cx.session.wait.is_none() && !cx.worker.is_replaying() {
         admit::await_barrier(cx.engine, cx.session, version);
     }
 }
@@ -296,7 +296,7 @@ fn run_data<'a>(
     if detach::is_long(cx, &locked, row, args, keys) {
         detach::check_turn(cx, keys, true)?;
         if !cx.session.was_overestimated || cx.worker.all_are_slow {
-            detach::hurry(engine, cx.worker);
+            detach::request_hand_off(engine, cx.worker);
         }
         long_since_ns = Some(engine.host.ticks_ns());
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
@@ -305,7 +305,7 @@ fn run_data<'a>(
         detach::check_turn(cx, keys, false)?;
     }
 
-    let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
+    let call = Call { row, args, keys, may_block: !cx.worker.is_replaying() };
     let start = cx.out.end();
     token::allow_restart();
     let block = run_for_client(cx, &mut locked, call);
@@ -413,7 +413,7 @@ fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
 /// Replies with an error without running the command. Inside MULTI, this makes EXEC fail.
 #[cold]
 fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         obey::note(cx, row, true, error);
     }
 
@@ -446,7 +446,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
 /// Answers with the error of a command that ran.
 #[cold]
 pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         obey::note(cx, Some(row), false, error);
     }
     cx.reply().error(error.0.as_bytes());

@@ -35,7 +35,7 @@ const THREADS_MAX: usize = 8;
 
 /// Whether [`admit`] must see this command.
 #[inline(always)]
-pub(crate) fn has_say(cx: &Context<'_>, row: &Row) -> bool {
+pub(crate) fn needs_admission(cx: &Context<'_>, row: &Row) -> bool {
     let services = &cx.engine.services;
     let flags = row.spec.flags;
     let may_query = flags.intersects(Flags::QUERY | Flags::RUNS_QUEUE | Flags::RUNS_SCRIPT);
@@ -57,7 +57,7 @@ pub(crate) enum Verdict {
 /// service lags. A query, or a transaction or script with one, also waits for the data that it needs.
 #[cold]
 pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         return Verdict::Run;
     }
     let engine = cx.engine;
@@ -124,14 +124,14 @@ pub fn start_threads(engine: &'static Engine) {
     if services.threads.load(Relaxed) != 0 || engine.loading.is_on() {
         return;
     }
-    let has_work = services.owes_definitions.load(Relaxed)
+    let has_work = services.has_unlogged_definitions.load(Relaxed)
         || services.all().iter().any(|service| service.is_on());
     // Several threads may get here. Only the one that sets the count starts the threads.
     if !has_work || services.threads.compare_exchange(0, count, SeqCst, SeqCst).is_err() {
         return;
     }
     for _ in 0..count {
-        if engine.host.run_aside("indexer", Box::new(move || work(engine))).is_err() {
+        if engine.host.spawn_blocking("indexer", Box::new(move || work(engine))).is_err() {
             end_thread(engine);
         }
     }
@@ -205,16 +205,16 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
     let asked_ms = worker.now.steady_ms;
     let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, is_primary()));
     if !is_primary() {
-        services.owes_definitions.store(false, SeqCst);
+        services.has_unlogged_definitions.store(false, SeqCst);
     }
 
-    if (expired.count() > 0 || services.owes_definitions.load(SeqCst))
+    if (expired.count() > 0 || services.has_unlogged_definitions.load(SeqCst))
         && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
     {
         locked.widen_all();
         debug_assert!(locked.holds_all(), "`expire` and `as_commands` need all shards");
         worker.work.writes = true;
-        let owes_definitions = services.owes_definitions.swap(false, SeqCst);
+        let has_unlogged_definitions = services.has_unlogged_definitions.swap(false, SeqCst);
         // After a long wait, the queries that have waited too go first. They may end the idle time.
         let is_prompt = worker.now.steady_ms - asked_ms < PROMPT_MS;
 
@@ -223,7 +223,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
                 if is_prompt {
                     service.expire(data);
                 }
-                if owes_definitions {
+                if has_unlogged_definitions {
                     service.as_commands(&mut |words| data.effect(words.iter()));
                 }
             }

@@ -41,7 +41,7 @@ pub(crate) fn may_take_long(row: &Row) -> bool {
 /// Makes the client's next command interruptible. Commands from the primary or a file are never
 /// interrupted.
 pub(crate) fn for_client(cx: &mut Context<'_>) -> Option<Watched> {
-    if cx.worker.must_obey() {
+    if cx.worker.is_replaying() {
         return None;
     }
     let engine = cx.engine;
@@ -68,7 +68,7 @@ impl Watch for ClientWatch {
         self.engine.host.ticks_ns()
     }
 
-    fn look(&self, elapsed_ns: u64) -> Option<Stop> {
+    fn poll(&self, elapsed_ns: u64) -> Option<Stop> {
         if self.info.is_killed.load(Ordering::Acquire) {
             return Some(Stop::Abandoned);
         }

@@ -15,7 +15,7 @@ use crate::state::slot_migration::{Move, Moves};
 use crate::state::slot_stats::Usage;
 
 /// Maximum time that CONFIG SET waits for the bus thread.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shared cluster state; inactive outside cluster mode.
 #[derive(Debug, Default)]
@@ -127,7 +127,7 @@ impl Cluster {
             }),
         );
         // A slow disk may delay the bus thread. After a timeout, the change takes effect later.
-        is_done.recv_timeout(PATIENCE).ok();
+        is_done.recv_timeout(TIMEOUT).ok();
     }
 
     pub(crate) fn leaving(&self) -> MutexGuard<'_, VecDeque<u16>> {

@@ -103,11 +103,11 @@ impl Group {
         self.waiting_loops[usize::from(event_loop)].store(true, SeqCst);
     }
 
-    /// Waits up to `patience` for the machine's version to differ from `known`. Returns the version.
-    pub fn await_change(&self, known: u64, patience: Duration) -> u64 {
+    /// Waits up to `timeout` for the machine's version to differ from `known`. Returns the version.
+    pub fn await_change(&self, known: u64, timeout: Duration) -> u64 {
         let mut machine = self.machine.lock();
         if machine.version() == known {
-            self.changed.wait_for(&mut machine, patience);
+            self.changed.wait_for(&mut machine, timeout);
         }
         machine.version()
     }

@@ -21,7 +21,7 @@ pub struct History {
     /// The bytes that this process has logged to delete expired data that no client has touched.
     pub(crate) expiry_bytes: AtomicU64,
     /// The newest copy of data that a full synchronization has replaced.
-    pub(crate) set_aside: Mutex<Option<SetAside>>,
+    pub(crate) set_aside: Mutex<Option<SafetyCopyFile>>,
 }
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) struct Start {
 
 /// A file with the data that a full synchronization has replaced.
 #[derive(Debug, Clone)]
-pub(crate) struct SetAside {
+pub(crate) struct SafetyCopyFile {
     pub(crate) file: String,
     /// The number of keys that the server had when it noted the copy.
     pub(crate) keys: usize,

@@ -87,12 +87,12 @@ impl Loading {
 
     /// Whether a new data set loads while the old one is served.
     #[inline]
-    pub fn is_aside(&self) -> bool {
+    pub fn is_async(&self) -> bool {
         self.aside.load(Ordering::Acquire)
     }
 
     /// Starts loading a data set that replaces the served one when complete.
-    pub fn begin_aside(&self) -> UnderWay<'_> {
+    pub fn begin_async(&self) -> UnderWay<'_> {
         self.aside.store(true, Ordering::Release);
         UnderWay(self)
     }
@@ -115,7 +115,7 @@ impl Loading {
     }
 
     /// Records the memory usage stated in the file.
-    pub fn says_memory(&self, bytes: u64) {
+    pub fn set_expected_memory(&self, bytes: u64) {
         self.used_memory.store(bytes, Ordering::Relaxed);
     }
 
@@ -141,7 +141,7 @@ mod tests {
         let under_way = loading.begin(100, 1000);
         assert_eq!(loading.progress().map(|progress| progress.eta_s(100)), Some(1));
         loading.reached(250);
-        loading.says_memory(7);
+        loading.set_expected_memory(7);
         let progress = loading.progress().unwrap();
         assert_eq!((progress.used_memory, progress.percent()), (7, 25.0));
         assert_eq!(progress.eta_s(110), 30);

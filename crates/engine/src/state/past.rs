@@ -13,7 +13,7 @@ use ochre_os::sync::Mutex;
 
 /// The recorded past of one server.
 #[derive(Debug, Default)]
-pub struct Past {
+pub struct Diagnostics {
     /// The samples of the last two days.
     pub recorder: Mutex<Recorder>,
     /// The event list.
@@ -23,12 +23,12 @@ pub struct Past {
     /// The Unix second until which a small DEL may count as the continuation of a mass deletion.
     pub(crate) rest_until_s: AtomicI64,
     /// The counters and state of a second ago: the baseline for the next sample and its events.
-    pub(crate) last: Mutex<Option<(Totals, Situation)>>,
+    pub(crate) last: Mutex<Option<(Totals, ObservedState)>>,
     /// The starts of the latest full synchronizations of replicas, in steady milliseconds.
     full_syncs: Mutex<VecDeque<i64>>,
 }
 
-impl Past {
+impl Diagnostics {
     /// Records that a replica has begun a full synchronization.
     pub(crate) fn note_full_sync(&self, now_ms: i64) {
         const KEPT: usize = 1000;
@@ -57,7 +57,7 @@ pub(crate) struct Totals {
 
 /// The parts of the server's state whose changes are recorded as events.
 #[derive(Debug, Default)]
-pub(crate) struct Situation {
+pub(crate) struct ObservedState {
     /// The primary's address, on a replica.
     pub(crate) primary: Option<String>,
     pub(crate) is_linked: bool,

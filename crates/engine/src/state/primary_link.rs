@@ -227,7 +227,7 @@ impl PrimaryLink {
     }
 
     /// Ends the link thread's pause between two attempts.
-    pub fn hurry(&self) {
+    pub fn retry_now(&self) {
         let _current = self.lock_primary();
         self.is_hurried.store(true, Ordering::Relaxed);
         self.changed.notify_all();
@@ -241,12 +241,12 @@ impl PrimaryLink {
         view.has_left_data = false;
     }
 
-    /// Waits up to `patience` for the version to differ from `known`. Returns the server to take
+    /// Waits up to `timeout` for the version to differ from `known`. Returns the server to take
     /// data from, and the version.
-    pub fn await_change(&self, known: u64, patience: Duration) -> (Option<Primary>, u64) {
+    pub fn await_change(&self, known: u64, timeout: Duration) -> (Option<Primary>, u64) {
         let mut current = self.lock_primary();
         if self.version() == known && !self.is_hurried.load(Ordering::Relaxed) {
-            self.changed.wait_for(&mut current, patience);
+            self.changed.wait_for(&mut current, timeout);
         }
         self.is_hurried.store(false, Ordering::Relaxed);
         (current.clone().or_else(|| self.source.lock().clone()), self.version())

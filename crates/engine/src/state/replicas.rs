@@ -53,7 +53,7 @@ pub struct Replica {
     /// The replica has said that it lacks a write, so it will never catch up.
     pub has_diverged: AtomicBool,
     /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
-    pub obeys_failover: bool,
+    pub supports_failover: bool,
     /// Set if the replica has `min-sync-replicas` above 0.
     pub group_link: Option<GroupLink>,
 }

@@ -49,12 +49,12 @@ pub(crate) struct Slow {
     pub(crate) is_busy: AtomicBool,
     /// Whether the script finishes or is killed. The first write or kill decides: a kill after a
     /// write fails, and so does a write after a kill.
-    pub(crate) fate: OnceLock<Fate>,
+    pub(crate) outcome: OnceLock<ScriptOutcome>,
 }
 
 /// The decision whether a slow script runs to its end or is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ScriptOutcome {
     /// The script has written, or comes from a log. It cannot be killed.
     Finishes,
     Killed,
@@ -62,13 +62,13 @@ pub(crate) enum Fate {
 
 impl Slow {
     /// Sets whether the script finishes or is killed, unless that is already decided. Returns
-    /// whether the decision equals `fate`.
-    pub(crate) fn decide(&self, fate: Fate) -> bool {
-        *self.fate.get_or_init(|| fate) == fate
+    /// whether the decision equals `outcome`.
+    pub(crate) fn decide(&self, outcome: ScriptOutcome) -> bool {
+        *self.outcome.get_or_init(|| outcome) == outcome
     }
 
     pub(crate) fn is_killed(&self) -> bool {
-        self.fate.get() == Some(&Fate::Killed)
+        self.outcome.get() == Some(&ScriptOutcome::Killed)
     }
 }
 
@@ -213,7 +213,7 @@ impl ScriptEngine {
         }
         let mut has_killed = false;
         for script in mine {
-            has_killed |= script.decide(Fate::Killed);
+            has_killed |= script.decide(ScriptOutcome::Killed);
         }
         if has_killed {
             return Ok(());
@@ -226,9 +226,9 @@ impl ScriptEngine {
     }
 
     /// Requests termination of all busy scripts and functions that have not written.
-    pub(crate) fn kill_harmless(&self) {
+    pub(crate) fn kill_read_only(&self) {
         for slow in self.busy_scripts() {
-            slow.decide(Fate::Killed);
+            slow.decide(ScriptOutcome::Killed);
         }
     }
 
@@ -239,7 +239,7 @@ impl ScriptEngine {
     }
 
     /// Whether a script declares flags without `no-writes`.
-    pub(crate) fn says_it_writes(&self, row: &Row, script: &[u8]) -> bool {
+    pub(crate) fn declares_writes(&self, row: &Row, script: &[u8]) -> bool {
         self.flags(row, script).is_some_and(|flags| !flags.has(shebang::Flags::NO_WRITES))
     }
 

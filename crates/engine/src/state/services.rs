@@ -29,7 +29,7 @@ pub struct Services {
     /// A service lags behind the writes. Only a running background thread sets this.
     pub(crate) is_behind: AtomicBool,
     /// [`Services::repeat_definitions`] was called, and the definitions are not logged yet.
-    pub(crate) owes_definitions: AtomicBool,
+    pub(crate) has_unlogged_definitions: AtomicBool,
     /// A background thread has found no key to evict for the data that it builds.
     pub(crate) has_eviction_failed: AtomicBool,
     /// Number of background threads.
@@ -67,7 +67,7 @@ impl Services {
             all: makers.map(|make| make(shards)).collect(),
             state: Mutex::default(),
             is_behind: AtomicBool::new(false),
-            owes_definitions: AtomicBool::new(false),
+            has_unlogged_definitions: AtomicBool::new(false),
             has_eviction_failed: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
             news: Condvar::default(),
@@ -83,7 +83,7 @@ impl Services {
     /// for a replica that cannot read them in its snapshot.
     pub fn repeat_definitions(&self) {
         if self.all.iter().any(|service| service.save().is_some()) {
-            self.owes_definitions.store(true, Ordering::SeqCst);
+            self.has_unlogged_definitions.store(true, Ordering::SeqCst);
         }
     }
 

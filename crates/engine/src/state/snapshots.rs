@@ -101,7 +101,7 @@ pub struct SnapshotStatus {
     /// Promotions that have left the AOF without some writes. A rewrite that begins later closes the gap.
     pub aof_gaps: AtomicU64,
     /// Time of a replica's last warning about disk errors, in steady milliseconds.
-    complained_ms: AtomicI64,
+    warned_ms: AtomicI64,
 }
 
 /// The status of saves, AOF rewrites and backups. Returned by [`SnapshotStatus::state`].
@@ -207,11 +207,11 @@ impl SnapshotStatus {
         state.admits(work).then(|| self.grant(&mut state, work, now_s))
     }
 
-    /// Waits up to `patience` until a snapshot ends, or until none is running or scheduled.
-    pub fn await_idle(&self, patience: Duration) {
+    /// Waits up to `timeout` until a snapshot ends, or until none is running or scheduled.
+    pub fn await_idle(&self, timeout: Duration) {
         let mut state = self.lock();
         if state.running.is_some() || state.scheduled {
-            self.idle.wait_for(&mut state, patience);
+            self.idle.wait_for(&mut state, timeout);
         }
     }
 
@@ -267,16 +267,16 @@ impl SnapshotStatus {
 
     /// A cheap first test of whether a disk error may refuse writes.
     #[inline]
-    pub fn has_trouble(&self) -> bool {
+    pub fn may_have_disk_error(&self) -> bool {
         self.has_failed() || self.aof_failed.load(Ordering::Relaxed)
     }
 
     /// Whether a replica should repeat its warning about disk errors: every ten seconds.
-    pub(crate) fn is_time_to_complain(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_warning_due(&self, now_ms: i64) -> bool {
         const EVERY_MS: i64 = 10_000;
-        let is_time = now_ms - self.complained_ms.load(Ordering::Relaxed) >= EVERY_MS;
+        let is_time = now_ms - self.warned_ms.load(Ordering::Relaxed) >= EVERY_MS;
         if is_time {
-            self.complained_ms.store(now_ms, Ordering::Relaxed);
+            self.warned_ms.store(now_ms, Ordering::Relaxed);
         }
         is_time
     }

@@ -28,7 +28,7 @@ impl<F: std::io::Read + std::fmt::Debug + Send> SnapshotFile for F {}
 /// Maximum bytes queued for the slowest reader.
 const QUEUE_BYTES: usize = 1 << 20;
 /// Interval at which a blocked producer checks for cancellation.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A replica's request for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl SnapshotStream {
                 state.chunks.push_back(chunk);
                 return Ok(());
             }
-            self.taken.wait_for(&mut state, LOOK);
+            self.taken.wait_for(&mut state, POLL_INTERVAL);
         }
     }
 

@@ -59,7 +59,7 @@ impl Host for NoProcess {
         Facts::default()
     }
 
-    fn run_aside(&self, _: &'static str, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+    fn spawn_blocking(&self, _: &'static str, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         unsupported()
     }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_config::{Config, Settings, Surroundings};
+use ochre_config::{Config, Environment, Settings};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Parser};
 
@@ -58,7 +58,7 @@ pub struct Bench {
 impl Bench {
     /// Starts an engine with the default configuration and `loops` event loops.
     pub fn new(loops: u16) -> Self {
-        let config = Config::new(&Surroundings { cores: loops.into(), folder: ".".into() });
+        let config = Config::new(&Environment { cores: loops.into(), dir: ".".into() });
         let runtime = RuntimeConfig::of(Settings::of(&config));
         let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess::default()))).collect();
         let host: &NoProcess = Box::leak(Box::default());

@@ -13,7 +13,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::bitmap;
 
-use super::{bit_offset, lend_bytes, text_bytes};
+use super::{bit_offset, text_bytes, with_bytes_mut};
 
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const WRITES: KeySpec =
@@ -70,7 +70,8 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
         None => 0,
     };
     let len = (at / 8) as usize + 1;
-    let was = lend_bytes(&mut ctx.data, key, entry_ref, len, |text| bitmap::set_bit(text, at, on))?;
+    let was =
+        with_bytes_mut(&mut ctx.data, key, entry_ref, len, |text| bitmap::set_bit(text, at, on))?;
     // Growing the string is a change even if the bit keeps its value.
     if was != on || old_len < len {
         ctx.data.changed(key, Class::String, "setbit");

@@ -64,7 +64,7 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
     let target = ctx.key(2);
     let sources: SmallVec<[Key<'_>; 8]> = (3..ctx.args.len()).map(|at| ctx.key(at)).collect();
     for source in &sources {
-        ctx.data.look(*source);
+        ctx.data.lookup_read(*source);
     }
 
     let result = combine(&ctx.data, operation, &sources)?;

@@ -12,7 +12,7 @@ use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags
 use ochre_types::bitmap::field::{Field, Overflow};
 use smallvec::SmallVec;
 
-use super::{lend_bytes, scaled_offset, text_bytes};
+use super::{scaled_offset, text_bytes, with_bytes_mut};
 
 const COST: &str = "O(1) for each operation";
 
@@ -198,7 +198,7 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
     ctx.reply.array(operations.len());
     let reply = &mut ctx.reply;
     let mut changes = 0;
-    lend_bytes(&mut ctx.data, key, entry_ref, reach, |bytes| {
+    with_bytes_mut(&mut ctx.data, key, entry_ref, reach, |bytes| {
         for operation in operations {
             let (answer, differs) = operation.run(bytes);
             if differs || old_len < reach {

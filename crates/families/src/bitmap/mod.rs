@@ -59,7 +59,7 @@ fn scaled_offset(ctx: &Ctx<'_>, arg: &[u8], scale: u64) -> Result<u64> {
 
 /// Edits a string's bytes, zero-padded to at least `len`. Creates the key if it is absent. The
 /// caller has checked the type.
-pub(crate) fn lend_bytes<R>(
+pub(crate) fn with_bytes_mut<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
     entry_ref: Option<EntryRef>,

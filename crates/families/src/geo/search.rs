@@ -193,10 +193,10 @@ fn geosearchstore(ctx: &mut Ctx<'_>) -> Result {
 /// A parsed geo search.
 #[derive(Debug, Default)]
 struct Query {
-    centre: Option<Position>,
-    /// The centre was given as a member name. The source key may be absent.
+    center: Option<Position>,
+    /// The center was given as a member name. The source key may be absent.
     from_member: bool,
-    /// The centre was given as coordinates.
+    /// The center was given as coordinates.
     from_place: bool,
     /// The server whose error texts are expected.
     compat: Option<Compat>,
@@ -221,7 +221,7 @@ impl Query {
         let mut cursor = Cursor::new(args, form.source() + 1);
         match form {
             Form::Radius(_) => {
-                query.centre = Some(position(cursor.need()?, cursor.need()?)?);
+                query.center = Some(position(cursor.need()?, cursor.need()?)?);
                 query.circle(&mut cursor)?;
             }
             Form::ByMember(_) if set.is_none() => {
@@ -294,7 +294,7 @@ impl Query {
             let [longitude, latitude] = *cursor.take_slice(2)? else {
                 return Err(outcome::SYNTAX);
             };
-            self.centre = Some(position(longitude, latitude)?);
+            self.center = Some(position(longitude, latitude)?);
             self.from_place = true;
         } else if !matches!(self.shape, Some(Shape::Box { .. })) && cursor.take("byradius") {
             self.circle(cursor)?;
@@ -308,7 +308,7 @@ impl Query {
         Ok(())
     }
 
-    /// Sets the search centre to a member's position.
+    /// Sets the search center to a member's position.
     fn member(&mut self, name: &[u8], set: Option<ZsetRef<'_>>) -> Result {
         self.from_member = true;
         if let Some(set) = set {
@@ -319,7 +319,7 @@ impl Query {
                 }
                 _ => ReplyError::fixed("ERR could not decode requested zset member"),
             })?;
-            self.centre = Some(decode(score));
+            self.center = Some(decode(score));
         }
         Ok(())
     }
@@ -380,7 +380,7 @@ impl Query {
             )));
         }
 
-        if self.centre.is_none() && !self.from_member && !polygon {
+        if self.center.is_none() && !self.from_member && !polygon {
             return Err(ReplyError::new(format!(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"
             )));
@@ -415,7 +415,7 @@ impl Query {
     fn take_area(&mut self) -> Option<Area> {
         match self.shape.take()? {
             Shape::Polygon(corners) => Some(Area::polygon(corners)),
-            shape => Some(Area::around(self.centre?, shape)),
+            shape => Some(Area::around(self.center?, shape)),
         }
     }
 }
@@ -429,7 +429,7 @@ fn is_next(cursor: &Cursor<'_>, word: &str) -> bool {
 struct Match<'a> {
     entry: Entry<'a>,
     place: Position,
-    /// Distance from the centre, in metres.
+    /// Distance from the center, in metres.
     distance: f64,
     /// Position in search order.
     found: usize,
@@ -508,7 +508,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let args = ctx.args;
     let target = (form == Form::Store).then(|| ctx.key(1));
     let source = ctx.key(form.source());
-    ctx.data.look(source);
+    ctx.data.lookup_read(source);
     let set = ctx.data.view(source).map(as_zset).transpose()?;
 
     let mut query = Query::parse(args, form, set, ctx.data.env.compat)?;

@@ -23,10 +23,10 @@ use ochre_command::{Ctx, Key};
 use ochre_types::hash::{EXPIRE_AT_MS_MAX, Field};
 use smallvec::SmallVec;
 
-use super::mistakes::{Form, worded};
+use super::mistakes::{Form, with_compat_error};
 use super::{
-    Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, now_ms, read_hash,
-    removed_by_past_time, tell_fields,
+    Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, notify_fields, now_ms, read_hash,
+    removed_by_past_time,
 };
 
 const PER_FIELD: &str = "O(N) for N fields";
@@ -283,11 +283,11 @@ fn hpexpireat(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
-    let (words, fields) = worded(ctx, Form::Expire, options_and_fields(ctx.args, 3, 1))?;
-    let condition = worded(ctx, Form::Expire, Condition::parse(&words))?;
-    let fields = worded(ctx, Form::Expire, fields)?;
+    let (words, fields) = with_compat_error(ctx, Form::Expire, options_and_fields(ctx.args, 3, 1))?;
+    let condition = with_compat_error(ctx, Form::Expire, Condition::parse(&words))?;
+    let fields = with_compat_error(ctx, Form::Expire, fields)?;
     let moment = ctx.now().unix_ms;
-    let at = worded(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx.name()))?;
+    let at = with_compat_error(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx.name()))?;
     let is_past = at <= ctx.expiry_now();
     let key = ctx.key(1);
     let now = now_ms(ctx);
@@ -327,7 +327,7 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
         removed_by_past_time(&mut ctx.data, key, left, &touched);
     } else {
         ctx.data.changed_by(touched.len(), key, Class::Hash, "hexpire");
-        tell_fields(&mut ctx.data, key, "hexpire", &touched);
+        notify_fields(&mut ctx.data, key, "hexpire", &touched);
         log_expiry(&mut ctx.data, key, at, &touched);
     }
     Ok(())
@@ -384,7 +384,7 @@ fn hpexpiretime(ctx: &mut Ctx<'_>) -> Result {
 
 /// Replies with each field's expiry, converted by `convert`.
 fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(Millis) -> i64) -> Result {
-    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, outcome::SYNTAX))?;
+    let fields = with_compat_error(ctx, Form::Fields, fields_at_two(ctx.args, outcome::SYNTAX))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
@@ -401,7 +401,7 @@ fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(Millis) -> i64) -> Result 
 }
 
 fn hpersist(ctx: &mut Ctx<'_>) -> Result {
-    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
+    let fields = with_compat_error(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
 
@@ -427,7 +427,7 @@ fn hpersist(ctx: &mut Ctx<'_>) -> Result {
         write_all(ctx, fields.len(), -2);
     } else if !touched.is_empty() {
         ctx.data.changed_by(touched.len(), key, Class::Hash, "hpersist");
-        tell_fields(&mut ctx.data, key, "hpersist", &touched);
+        notify_fields(&mut ctx.data, key, "hpersist", &touched);
         log_persist(&mut ctx.data, key, &touched);
     }
     Ok(())

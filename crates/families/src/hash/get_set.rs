@@ -17,12 +17,12 @@ use smallvec::SmallVec;
 use super::expire::{
     NUMFIELDS, TimeForm, fields_at_two, log_expiry, log_persist, options_and_fields,
 };
-use super::mistakes::{Form, worded};
+use super::mistakes::{Form, with_compat_error};
 use super::read::write_values;
 use super::{
     GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, hash_mut, hash_view, log_removal,
-    log_values, new_hash, note_expired, now_ms, past_time_event, read_hash, removed_by_past_time,
-    tell_fields,
+    log_values, new_hash, note_expired, notify_fields, now_ms, past_time_event, read_hash,
+    removed_by_past_time,
 };
 use crate::collection::{self, write_entry};
 
@@ -162,9 +162,9 @@ impl<'a> Options<'a> {
 }
 
 fn hgetex(ctx: &mut Ctx<'_>) -> Result {
-    let (words, fields) = worded(ctx, Form::Get, options_and_fields(ctx.args, 2, 1))?;
-    let options = worded(ctx, Form::Get, Options::parse(&words, Form::Get))?;
-    let fields = worded(ctx, Form::Get, fields)?;
+    let (words, fields) = with_compat_error(ctx, Form::Get, options_and_fields(ctx.args, 2, 1))?;
+    let options = with_compat_error(ctx, Form::Get, Options::parse(&words, Form::Get))?;
+    let fields = with_compat_error(ctx, Form::Get, fields)?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
     if options.expiry == Expiry::Unspecified {
@@ -176,7 +176,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
         let values = fields.iter().filter_map(|field| hash.value(field, now));
         token::reserve(values.map(|value| value.text(&mut [0; 20]).len()).sum())?;
     }
-    let at = worded(ctx, Form::Get, options.time(ctx))?;
+    let at = with_compat_error(ctx, Form::Get, options.time(ctx))?;
     let is_past = at.is_some_and(|at| at <= ctx.expiry_now());
 
     let reply = &mut ctx.reply;
@@ -216,12 +216,12 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
         }
         Some(at) => {
             ctx.data.changed_by(touched.len(), key, Class::Hash, "hexpire");
-            tell_fields(&mut ctx.data, key, "hexpire", &touched);
+            notify_fields(&mut ctx.data, key, "hexpire", &touched);
             log_expiry(&mut ctx.data, key, at, &touched);
         }
         None => {
             ctx.data.changed_by(touched.len(), key, Class::Hash, "hpersist");
-            tell_fields(&mut ctx.data, key, "hpersist", &touched);
+            notify_fields(&mut ctx.data, key, "hpersist", &touched);
             log_persist(&mut ctx.data, key, &touched);
         }
     }
@@ -229,9 +229,9 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hsetex(ctx: &mut Ctx<'_>) -> Result {
-    let (words, pairs) = worded(ctx, Form::Set, options_and_fields(ctx.args, 2, 2))?;
-    let options = worded(ctx, Form::Set, Options::parse(&words, Form::Set))?;
-    let pairs = worded(ctx, Form::Set, pairs)?;
+    let (words, pairs) = with_compat_error(ctx, Form::Set, options_and_fields(ctx.args, 2, 2))?;
+    let options = with_compat_error(ctx, Form::Set, Options::parse(&words, Form::Set))?;
+    let pairs = with_compat_error(ctx, Form::Set, pairs)?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
 
@@ -246,7 +246,7 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
 
-    let at = worded(ctx, Form::Set, options.time(ctx))?;
+    let at = with_compat_error(ctx, Form::Set, options.time(ctx))?;
     let hash = ctx.data.peek(key).map(hash_view).transpose()?;
     if !fields_allow(hash, options.fields, pairs, now) {
         ctx.reply.integer(0);
@@ -307,12 +307,12 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         if *event == last && !gone.is_empty() {
             ctx.data.changed(key, Class::Hash, event);
         } else {
-            ctx.data.tell(key, Class::Hash, event);
+            ctx.data.notify(key, Class::Hash, event);
         }
-        tell_fields(&mut ctx.data, key, event, &names(pairs));
+        notify_fields(&mut ctx.data, key, event, &names(pairs));
     }
     if left == Left::Nothing {
-        ctx.data.tell(key, Class::Generic, "del");
+        ctx.data.notify(key, Class::Generic, "del");
     }
 
     if !gone.is_empty() {
@@ -333,9 +333,9 @@ fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: Millis) -> Re
         Ok(())
     })?;
     ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
-    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
-    ctx.data.tell(key, Class::Hash, "hexpire");
-    tell_fields(&mut ctx.data, key, "hexpire", &names(pairs));
+    notify_fields(&mut ctx.data, key, "hset", &names(pairs));
+    ctx.data.notify(key, Class::Hash, "hexpire");
+    notify_fields(&mut ctx.data, key, "hexpire", &names(pairs));
     log_values(&mut ctx.data, key, pairs);
     log_expiry(&mut ctx.data, key, at, &names(pairs));
     Ok(())
@@ -352,7 +352,7 @@ fn set_without_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Resul
         Ok(())
     })?;
     ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
-    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
+    notify_fields(&mut ctx.data, key, "hset", &names(pairs));
     log_values(&mut ctx.data, key, pairs);
     Ok(())
 }
@@ -376,7 +376,7 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
     })?;
 
     ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
-    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
+    notify_fields(&mut ctx.data, key, "hset", &names(pairs));
     if !any_expires {
         log_values(&mut ctx.data, key, pairs);
         return Ok(());
@@ -397,7 +397,7 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
 }
 
 fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
-    let fields = worded(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
+    let fields = with_compat_error(ctx, Form::Fields, fields_at_two(ctx.args, NUMFIELDS))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
 
@@ -437,7 +437,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
     if gone.len() > expired.len() {
         collection::changed(&mut ctx.data, key, left, gone.len(), Class::Hash, "hdel");
         let deleted = gone.iter().copied().filter(|field| !expired.contains(field));
-        ctx.data.tell_parts(key, Class::Hash, "hdel", deleted);
+        ctx.data.notify_subkeys(key, Class::Hash, "hdel", deleted);
         // A deletion of the key has been reported above; `note_expired` must not repeat it.
         left = Left::Changed;
     }

@@ -12,7 +12,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Group, KeySpec};
 
 use super::{
-    GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, note_expired, now_ms, tell_fields,
+    GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, note_expired, notify_fields, now_ms,
 };
 
 /// Specs of the commands in this file.
@@ -88,7 +88,7 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
             note_expired(&mut ctx.data, key, Left::Changed, &[field]);
         }
         ctx.data.changed(key, Class::Hash, "hincrby");
-        tell_fields(&mut ctx.data, key, "hincrby", &[field]);
+        notify_fields(&mut ctx.data, key, "hincrby", &[field]);
         if before == Before::Expired {
             let text = format_i64(sum, &mut digits);
             // A replica still has the expired value, so the log gets the result.
@@ -135,7 +135,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
             note_expired(&mut ctx.data, key, Left::Changed, &[field]);
         }
         ctx.data.changed(key, Class::Hash, "hincrbyfloat");
-        tell_fields(&mut ctx.data, key, "hincrbyfloat", &[field]);
+        notify_fields(&mut ctx.data, key, "hincrbyfloat", &[field]);
         if before == Before::Expiring {
             // HSET would remove the field's TTL.
             let effect = [b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", b"1", field, &text];

@@ -47,7 +47,7 @@ pub(super) enum Form {
 }
 
 /// Replaces an argument error with the error of the server that `compat` names.
-pub(super) fn worded<T>(ctx: &Ctx<'_>, form: Form, parsed: Result<T>) -> Result<T> {
+pub(super) fn with_compat_error<T>(ctx: &Ctx<'_>, form: Form, parsed: Result<T>) -> Result<T> {
     if parsed.is_err() && ctx.data.env.compat != Compat::Valkey9 {
         match form {
             Form::Fields => check_fields(ctx.args)?,

@@ -125,8 +125,8 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
 
 /// Emits a subkey event that lists the affected fields.
 #[inline]
-fn tell_fields(data: &mut Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
-    data.tell_parts(key, Class::Hash, event, fields.iter().copied());
+fn notify_fields(data: &mut Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
+    data.notify_subkeys(key, Class::Hash, event, fields.iter().copied());
 }
 
 /// Counts fields whose new expiry is in the past, and returns their event name. Redis 8 reports
@@ -143,17 +143,17 @@ fn past_time_event(data: &mut Data<'_>, fields: usize) -> &'static str {
 fn removed_by_past_time(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
     let event = past_time_event(data, fields.len());
     crate::collection::changed(data, key, left, fields.len(), Class::Hash, event);
-    tell_fields(data, key, event, fields);
+    notify_fields(data, key, event, fields);
     log_removal(data, key, fields);
 }
 
 /// Counts and reports expired fields that were removed.
 fn note_expired(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
     data.work.counts.expired_fields += fields.len() as u64;
-    data.tell(key, Class::Hash, "hexpired");
-    tell_fields(data, key, "hexpired", fields);
+    data.notify(key, Class::Hash, "hexpired");
+    notify_fields(data, key, "hexpired", fields);
     if left == Left::Nothing {
-        data.tell(key, Class::Generic, "del");
+        data.notify(key, Class::Generic, "del");
     }
 }
 

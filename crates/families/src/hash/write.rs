@@ -7,7 +7,7 @@ use ochre_command::spec::{CommandSpec, Extent, Group, KeyFlags, KeySpec};
 
 use super::{
     GROW_FAST, INSERTS, Names, UPDATES, WRITE_FAST, hash_mut, log_values, new_hash, note_expired,
-    now_ms, tell_fields,
+    notify_fields, now_ms,
 };
 use crate::collection;
 
@@ -91,7 +91,7 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
         note_expired(&mut ctx.data, key, Left::Changed, &expired);
     }
     ctx.data.changed_by(pairs.len() / 2, key, Class::Hash, "hset");
-    ctx.data.tell_parts(key, Class::Hash, "hset", pairs.iter().copied().step_by(2));
+    ctx.data.notify_subkeys(key, Class::Hash, "hset", pairs.iter().copied().step_by(2));
     Ok(edited.map_or(0, |(added, _)| added))
 }
 
@@ -120,7 +120,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
             note_expired(&mut ctx.data, key, Left::Changed, &[field]);
         }
         ctx.data.changed(key, Class::Hash, "hset");
-        tell_fields(&mut ctx.data, key, "hset", &[field]);
+        notify_fields(&mut ctx.data, key, "hset", &[field]);
         if had_expired {
             // A replica still has the expired field, so the log gets an unconditional HSET.
             log_values(&mut ctx.data, key, &[field, text]);
@@ -154,7 +154,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
         if !deleted.is_empty() {
             ctx.data.work.counts.expired_fields += expired.len() as u64;
             collection::changed(&mut ctx.data, key, left, deleted.len(), Class::Hash, "hdel");
-            tell_fields(&mut ctx.data, key, "hdel", &deleted);
+            notify_fields(&mut ctx.data, key, "hdel", &deleted);
         } else if !expired.is_empty() {
             ctx.data.log_expired_fields(key, &expired);
             note_expired(&mut ctx.data, key, left, &expired);

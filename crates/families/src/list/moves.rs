@@ -109,7 +109,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
         })?;
     }
     // A move counts as one change.
-    ctx.data.tell(target, Class::List, push_event(to));
+    ctx.data.notify(target, Class::List, push_event(to));
     collection::changed(&mut ctx.data, source, left, 1, Class::List, pop_event(from));
     ctx.reply.bulk(&element);
     Ok(true)
@@ -250,7 +250,7 @@ fn move_block(
     };
 
     if same {
-        ctx.data.tell(target, Class::List, push_event(several.to));
+        ctx.data.notify(target, Class::List, push_event(several.to));
     } else {
         ctx.data.edit(target, Some(new_list), |value, limits, _| {
             let list = list_mut(value)?;

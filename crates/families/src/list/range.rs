@@ -317,7 +317,7 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
         Some((0, _)) if ctx.data.env.compat == Compat::Valkey9 => {
             ctx.data.announce(key, Class::List, "ltrim");
         }
-        Some((0, _)) => ctx.data.tell(key, Class::List, "ltrim"),
+        Some((0, _)) => ctx.data.notify(key, Class::List, "ltrim"),
         Some((removed, left)) => {
             collection::changed(&mut ctx.data, key, left, removed, Class::List, "ltrim");
         }

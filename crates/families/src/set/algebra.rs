@@ -172,7 +172,7 @@ fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sour
     let mut keys: SmallVec<[Key<'a>; 8]> = SmallVec::with_capacity(names.len());
     for name in names {
         let key = data.key(name);
-        data.look(key);
+        data.lookup_read(key);
         keys.push(key);
     }
     let data: &'d Data<'a> = data;
@@ -181,7 +181,7 @@ fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sour
 
 /// Iterates over a set's members. Ends early if the command is interrupted.
 fn members(set: SetRef<'_>) -> impl Iterator<Item = Entry<'_>> {
-    set.iter().take_while(|_| token::goes_on(1))
+    set.iter().take_while(|_| token::should_continue(1))
 }
 
 /// Calls `emit` for each member of the intersection, until it returns `Break`.
@@ -194,7 +194,7 @@ fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlF
     let Some((smallest, others)) = sets.split_first() else {
         return;
     };
-    for entry in smallest.iter().take_while(|_| token::goes_on(sets.len())) {
+    for entry in smallest.iter().take_while(|_| token::should_continue(sets.len())) {
         if others.iter().all(|set| set.contains_entry(entry)) && emit(entry).is_break() {
             return;
         }
@@ -219,12 +219,12 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
     };
 
     let mut others: SmallVec<[SetRef<'_>; 8]> = others.iter().copied().flatten().collect();
-    let look_ups = first.len().saturating_mul(sets.len()) / 2;
+    let lookups = first.len().saturating_mul(sets.len()) / 2;
     let removals = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
-    if look_ups <= removals {
+    if lookups <= removals {
         // The largest set is the likeliest to have the member.
         others.sort_by_cached_key(|set| std::cmp::Reverse(set.len()));
-        for entry in first.iter().take_while(|_| token::goes_on(sets.len())) {
+        for entry in first.iter().take_while(|_| token::should_continue(sets.len())) {
             if !others.iter().any(|set| set.contains_entry(entry)) && emit(entry).is_break() {
                 return;
             }

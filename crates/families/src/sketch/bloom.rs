@@ -371,7 +371,7 @@ fn card(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// One value in BF.INFO.
-enum Fact {
+enum InfoValue {
     Count(u64),
     Share(f64),
     Nothing,
@@ -383,55 +383,64 @@ struct InfoField {
     selector: &'static str,
     /// The field's name in the reply.
     title: &'static str,
-    value: Fact,
+    value: InfoValue,
 }
 
 /// The fields of BF.INFO. Redis has only the first five.
-fn facts(bloom: &Bloom) -> Vec<InfoField> {
+fn info_fields(bloom: &Bloom) -> Vec<InfoField> {
     let scales = bloom.expansion() > 0;
-    let expansion = if scales { Fact::Count(bloom.expansion().into()) } else { Fact::Nothing };
-    let mut facts = vec![
-        InfoField { selector: "capacity", title: "Capacity", value: Fact::Count(bloom.capacity()) },
+    let expansion =
+        if scales { InfoValue::Count(bloom.expansion().into()) } else { InfoValue::Nothing };
+    let mut info_fields = vec![
+        InfoField {
+            selector: "capacity",
+            title: "Capacity",
+            value: InfoValue::Count(bloom.capacity()),
+        },
         InfoField {
             selector: "size",
             title: "Size",
-            value: Fact::Count(bloom.size_bytes() as u64),
+            value: InfoValue::Count(bloom.size_bytes() as u64),
         },
         InfoField {
             selector: "filters",
             title: "Number of filters",
-            value: Fact::Count(bloom.filters() as u64),
+            value: InfoValue::Count(bloom.filters() as u64),
         },
         InfoField {
             selector: "items",
             title: "Number of items inserted",
-            value: Fact::Count(bloom.items()),
+            value: InfoValue::Count(bloom.items()),
         },
         InfoField { selector: "expansion", title: "Expansion rate", value: expansion },
-        InfoField { selector: "error", title: "Error rate", value: Fact::Share(bloom.error()) },
+        InfoField {
+            selector: "error",
+            title: "Error rate",
+            value: InfoValue::Share(bloom.error()),
+        },
     ];
 
     if scales {
-        facts.push(InfoField {
+        info_fields.push(InfoField {
             selector: "tightening",
             title: "Tightening ratio",
-            value: Fact::Share(bloom.tightening()),
+            value: InfoValue::Share(bloom.tightening()),
         });
-        let most = Fact::Count(bloom.capacity_max());
-        facts.push(InfoField {
+        let most = InfoValue::Count(bloom.capacity_max());
+        info_fields.push(InfoField {
             selector: "maxscaledcapacity",
             title: "Max scaled capacity",
             value: most,
         });
     }
-    facts
+    info_fields
 }
 
-fn reply_fact(reply: &mut Reply<'_>, fact: &Fact) {
+fn reply_info_value(reply: &mut Reply<'_>, fact: &InfoValue) {
     match fact {
-        Fact::Count(n) => reply.integer(i64::try_from(*n).unwrap_or(i64::MAX)),
-        Fact::Share(x) => reply.double(*x),
-        Fact::Nothing => reply.null(),
+        InfoValue::Count(n) => reply.integer(i64::try_from(*n).unwrap_or(i64::MAX)),
+        InfoValue::Share(x) => reply.double(*x),
+        InfoValue::Nothing => reply.null(),
     }
 }
 
@@ -444,30 +453,30 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let is_valkey = ctx.data.env.compat == Compat::Valkey9;
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
 
-    let mut facts = facts(bloom);
+    let mut info_fields = info_fields(bloom);
     if is_valkey {
         // Valkey lists the error rate before the expansion.
-        facts.swap(4, 5);
+        info_fields.swap(4, 5);
     } else {
-        facts.truncate(5);
+        info_fields.truncate(5);
     }
 
     if let Some(word) = ctx.args.get(2) {
-        let field = facts.iter().find(|field| is(word, field.selector)).ok_or(BAD_INFO)?;
+        let field = info_fields.iter().find(|field| is(word, field.selector)).ok_or(BAD_INFO)?;
         if !is_valkey && ctx.reply.is_resp3() {
             ctx.reply.map(1);
             ctx.reply.status(field.title);
         } else if !is_valkey {
             ctx.reply.array(1);
         }
-        reply_fact(&mut ctx.reply, &field.value);
+        reply_info_value(&mut ctx.reply, &field.value);
         return Ok(());
     }
 
-    ctx.reply.map(facts.len());
-    for field in &facts {
+    ctx.reply.map(info_fields.len());
+    for field in &info_fields {
         ctx.reply.status(field.title);
-        reply_fact(&mut ctx.reply, &field.value);
+        reply_info_value(&mut ctx.reply, &field.value);
     }
     Ok(())
 }

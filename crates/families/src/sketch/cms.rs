@@ -168,9 +168,9 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
     let to = ctx.key(1);
     let keys: Vec<(Key<'_>, i64)> =
         sources.into_iter().map(|(name, weight)| (ctx.data.key(name), weight)).collect();
-    ctx.data.look(to);
+    ctx.data.lookup_read(to);
     for (key, _) in &keys {
-        ctx.data.look(*key);
+        ctx.data.lookup_read(*key);
     }
     let merged = merged(&ctx.data, to, &keys)?;
     put(&mut ctx.data, to, merged, "cms.merge")?;

@@ -237,7 +237,8 @@ fn add_to(
     repeat: Repeat,
 ) -> Result<Vec<Added>> {
     let env = ctx.data.env;
-    let tables_max = if env.is_obeyed { usize::MAX } else { env.limits.modules.cuckoo_tables_max };
+    let tables_max =
+        if env.is_replayed { usize::MAX } else { env.limits.modules.cuckoo_tables_max };
 
     let added = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| {
         Ok(add_all(cuckoo, items, repeat, tables_max))

@@ -215,9 +215,9 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
 
     let to = ctx.key(1);
     let keys: Vec<Key<'_>> = names.iter().map(|name| ctx.data.key(name)).collect();
-    ctx.data.look(to);
+    ctx.data.lookup_read(to);
     for key in &keys {
-        ctx.data.look(*key);
+        ctx.data.lookup_read(*key);
     }
 
     let merged = merged(&ctx.data, to, &keys, given, replaces)?;

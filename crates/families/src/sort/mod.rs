@@ -235,7 +235,7 @@ fn sort_elements(
         ReplyError::fixed("ERR One or more scores can't be converted into double");
 
     // Newer servers refuse an empty weight and leading blanks, but an older primary has accepted them.
-    let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_obeyed;
+    let is_strict = ctx.data.env.compat >= Compat::Redis8 && !ctx.data.env.is_replayed;
     let weight = |text: &[u8]| if is_strict { parse_f64(text) } else { order::weight(text) };
 
     let order = if query.descending { Order::Descending } else { Order::Ascending };

@@ -103,13 +103,13 @@ impl Mode {
     }
 }
 
-struct GiveBack {
+struct Nack {
     ids: Vec<StreamId>,
     retries: Option<i64>,
     force: bool,
 }
 
-impl GiveBack {
+impl Nack {
     fn parse(args: &[&[u8]]) -> Result<Self> {
         const NEGATIVE: ReplyError = ReplyError::fixed("ERR RETRYCOUNT must be >= 0");
         let mut ids = None;
@@ -145,20 +145,16 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
     } else {
         return Err(ReplyError::fixed("ERR mode must be SILENT, FAIL, or FATAL"));
     };
-    let request = GiveBack::parse(ctx.args)?;
-    give_back(ctx, mode, request)
+    let request = Nack::parse(ctx.args)?;
+    nack(ctx, mode, request)
 }
 
 /// Runs an XNACK that was logged as XCLAIM.
-pub(super) fn give_back_logged(
-    ctx: &mut Ctx<'_>,
-    ids: Vec<StreamId>,
-    retries: Option<i64>,
-) -> Result {
-    give_back(ctx, Mode::Fail, GiveBack { ids, retries, force: true })
+pub(super) fn replay_nack(ctx: &mut Ctx<'_>, ids: Vec<StreamId>, retries: Option<i64>) -> Result {
+    nack(ctx, Mode::Fail, Nack { ids, retries, force: true })
 }
 
-fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: GiveBack) -> Result {
+fn nack(ctx: &mut Ctx<'_>, mode: Mode, Nack { ids, retries, force }: Nack) -> Result {
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let released = edit_group(&mut ctx.data, key, name, |stream| {
@@ -172,7 +168,7 @@ fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: Gi
                 None => continue,
             };
             let deliveries = retries.unwrap_or(before);
-            group.pend(id, Pending { delivered_ms: 0, deliveries, owner: None });
+            group.set_pending(id, Pending { delivered_ms: 0, deliveries, owner: None });
             released.push(Claimed { id, delivered_ms: 0, deliveries });
         }
         Ok(released)
@@ -181,8 +177,8 @@ fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: Gi
     if !released.is_empty() {
         // Readers blocked with CLAIM may be waiting for the released entries.
         ctx.data.changed_quietly(key, released.len() as u64 - 1);
-        ctx.data.changed_aside(key, Class::Stream, "xnack");
-        effects::claims_by(&mut ctx.data, key, name, effects::NOBODY, &released);
+        ctx.data.changed_metadata(key, Class::Stream, "xnack");
+        effects::claims_by(&mut ctx.data, key, name, effects::NACK_MARKER, &released);
     }
     ctx.reply.integer(released.len() as i64);
     Ok(())

@@ -76,12 +76,12 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     match (options.message, new_id) {
         (None, _) => {}
         // Redis logs a duplicate as it was given, and a new message with its ID.
-        (Some(_), NewId::Auto) if ctx.data.env.is_obeyed => {
+        (Some(_), NewId::Auto) if ctx.data.env.is_replayed => {
             ctx.reply.null();
             return Ok(());
         }
         (Some(_), NewId::Auto) => {}
-        (Some(_), _) if ctx.data.env.is_obeyed => {}
+        (Some(_), _) if ctx.data.env.is_replayed => {}
         (Some(_), _) => return Err(GIVEN_ID),
     }
 
@@ -122,7 +122,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     write_id(&mut ctx.reply, id);
     ctx.data.changed(key, Class::Stream, "xadd");
     if trimmed.as_ref().is_some_and(|trimmed| trimmed.count > 0) {
-        ctx.data.tell(key, Class::Stream, "xtrim");
+        ctx.data.notify(key, Class::Stream, "xtrim");
     }
 
     if ctx.data.env.log.is_on() {
@@ -274,7 +274,7 @@ fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
     .ok_or(NO_SUCH_KEY)?;
 
     ctx.data.effect(effect.iter());
-    ctx.data.changed_aside(key, Class::Stream, "xcfgset");
+    ctx.data.changed_metadata(key, Class::Stream, "xcfgset");
     ctx.reply.ok();
     Ok(())
 }
@@ -314,7 +314,7 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
 
     let (recorded, _) = done.ok_or(NO_SUCH_KEY)?;
     if !recorded.is_empty() {
-        ctx.data.changed_aside(key, Class::Stream, "xidmprecord");
+        ctx.data.changed_metadata(key, Class::Stream, "xidmprecord");
     }
     for effect in recorded {
         ctx.data.effect(effect.iter());

@@ -49,7 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// Pending entries that XAUTOCLAIM scans per returned entry, as in Redis.
-const LOOKS_PER_ENTRY: i64 = 10;
+const ATTEMPTS_PER_ENTRY: i64 = 10;
 
 /// The result of a claim.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ struct Claims {
 impl Claims {
     fn log(&self, data: &mut Data<'_>, key: Key<'_>, group: &[u8], consumer: &[u8]) {
         if self.consumer_made {
-            data.changed_aside(key, Class::Stream, "xgroup-createconsumer");
+            data.changed_metadata(key, Class::Stream, "xgroup-createconsumer");
             effects::consumer_made(data, key, group, consumer);
         }
         data.changed_quietly(key, (self.claimed.len() + self.dropped.len()) as u64);
@@ -97,7 +97,7 @@ enum Outcome {
 
 impl Claimer<'_> {
     /// Creates the consumer if necessary and updates its seen time.
-    fn appear(
+    fn touch_consumer(
         stream: &mut Stream,
         group: &[u8],
         consumer: &[u8],
@@ -137,7 +137,7 @@ impl Claimer<'_> {
         let more = i64::from(!self.just_id);
         let deliveries = self.retries.unwrap_or(old.deliveries.saturating_add(more));
         let delivered_ms = self.delivered_ms;
-        group.pend(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
+        group.set_pending(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
         if let Some(consumer) = group.consumer_mut(self.owner) {
             consumer.active_ms = self.now_ms;
         }
@@ -240,8 +240,8 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let ids: Vec<StreamId> = ctx.args[5..].iter().map_while(|arg| id(arg, 0).ok()).collect();
     let options = Options::parse(ctx.args, 5 + ids.len(), now_ms)?;
-    if ctx.args[3..5] == effects::NOBODY && ctx.data.env.is_replay() {
-        return super::acknowledge::give_back_logged(ctx, ids, options.retries);
+    if ctx.args[3..5] == effects::NACK_MARKER && ctx.data.env.is_replay() {
+        return super::acknowledge::replay_nack(ctx, ids, options.retries);
     }
 
     if !options.just_id
@@ -261,7 +261,7 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
             claims.position = Some((group.last_id, group.entries_read));
         }
 
-        let (owner, made) = Claimer::appear(stream, name, consumer, now_ms);
+        let (owner, made) = Claimer::touch_consumer(stream, name, consumer, now_ms);
         claims.consumer_made = made;
         let Some(owner) = owner else { return Ok((claims, 0)) };
 
@@ -312,7 +312,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     let mut body = Reply::new(&mut entries, reply.protocol());
     let (claims, next, written) = edit_group(data, key, name, |stream| {
         let mut claims = Claims::default();
-        let (owner, made) = Claimer::appear(stream, name, consumer, now_ms);
+        let (owner, made) = Claimer::touch_consumer(stream, name, consumer, now_ms);
         claims.consumer_made = made;
         let Some(owner) = owner else { return Ok((claims, StreamId::MIN, 0)) };
         let claimer = Claimer {
@@ -327,7 +327,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
         };
 
         let mut left = count;
-        let mut looks = count.saturating_mul(LOOKS_PER_ENTRY);
+        let mut attempts = count.saturating_mul(ATTEMPTS_PER_ENTRY);
         let mut at = Some(start);
         let mut written = 0;
         let mut next = StreamId::MIN;
@@ -335,12 +335,12 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
             let pending =
                 stream.group(name).and_then(|group| group.pending_in(from..=StreamId::MAX).next());
             let Some((id, _)) = pending else { break };
-            if left == 0 || looks == 0 {
+            if left == 0 || attempts == 0 {
                 next = id;
                 break;
             }
 
-            looks -= 1;
+            attempts -= 1;
             match claimer.claim(stream, id, &mut claims) {
                 Outcome::Claimed => {
                     claimer.write(&mut body, stream, id);

@@ -220,7 +220,7 @@ fn xsetid(ctx: &mut Ctx<'_>) -> Result {
         Ok(())
     })?;
 
-    ctx.data.changed_aside(key, Class::Stream, "xsetid");
+    ctx.data.changed_metadata(key, Class::Stream, "xsetid");
     super::effects::with_counters(&mut ctx.data, ctx.args, 3);
     ctx.reply.ok();
     Ok(())

@@ -22,7 +22,7 @@ use ochre_types::stream::{Idempotence, Released, StreamId, Trimmed};
 /// The reserved group name of a logged XACK that wraps another command.
 pub(super) const EXTENSION: &[u8] = b"ochre:extension";
 /// The consumer and the idle time that mark an XCLAIM as XNACK.
-pub(super) const NOBODY: [&[u8]; 2] = [b"", b"-1"];
+pub(super) const NACK_MARKER: [&[u8]; 2] = [b"", b"-1"];
 
 /// A pending entry as it is after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

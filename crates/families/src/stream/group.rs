@@ -156,7 +156,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     .ok_or(NO_KEY)?;
 
     if is_there {
-        ctx.data.changed_aside(key, Class::Stream, "xgroup-create");
+        ctx.data.changed_metadata(key, Class::Stream, "xgroup-create");
     } else {
         ctx.data.changed(key, Class::Stream, "xgroup-create");
     }
@@ -198,7 +198,7 @@ fn setid(ctx: &mut Ctx<'_>) -> Result {
         Ok(entries_read)
     })?;
     let key = ctx.key(2);
-    ctx.data.changed_aside(key, Class::Stream, "xgroup-setid");
+    ctx.data.changed_metadata(key, Class::Stream, "xgroup-setid");
     log_with_counter(ctx, entries_read);
     ctx.reply.ok();
     Ok(())
@@ -209,7 +209,7 @@ fn destroy(ctx: &mut Ctx<'_>) -> Result {
     let gone = change(ctx, None, |stream| Ok(stream.remove_group(name)))?;
     if gone {
         let key = ctx.key(2);
-        ctx.data.changed_aside(key, Class::Stream, "xgroup-destroy");
+        ctx.data.changed_metadata(key, Class::Stream, "xgroup-destroy");
     }
     ctx.reply.integer(i64::from(gone));
     Ok(())
@@ -224,7 +224,7 @@ fn create_consumer(ctx: &mut Ctx<'_>) -> Result {
     })?;
     if made {
         let key = ctx.key(2);
-        ctx.data.changed_aside(key, Class::Stream, "xgroup-createconsumer");
+        ctx.data.changed_metadata(key, Class::Stream, "xgroup-createconsumer");
     }
     ctx.reply.integer(i64::from(made));
     Ok(())
@@ -238,7 +238,7 @@ fn delete_consumer(ctx: &mut Ctx<'_>) -> Result {
     })?;
     if gone.is_some() {
         let key = ctx.key(2);
-        ctx.data.changed_aside(key, Class::Stream, "xgroup-delconsumer");
+        ctx.data.changed_metadata(key, Class::Stream, "xgroup-delconsumer");
     }
     ctx.reply.integer(gone.unwrap_or(0) as i64);
     Ok(())

@@ -431,7 +431,7 @@ fn deliver(
 fn log(ctx: &mut Ctx<'_>, key: Key<'_>, group: &[u8], consumer: &[u8], delivery: &Delivery) {
     let data = &mut ctx.data;
     if delivery.consumer_made {
-        data.changed_aside(key, Class::Stream, "xgroup-createconsumer");
+        data.changed_metadata(key, Class::Stream, "xgroup-createconsumer");
         effects::consumer_made(data, key, group, consumer);
     }
     let changes = delivery.claimed.len() + delivery.dropped.len();
@@ -489,7 +489,7 @@ impl Reader<'_, '_> {
         let before = group.pending(id).map_or(0, |pending| pending.deliveries);
         let delivered_ms = self.now_ms;
         let deliveries = before.saturating_add(1);
-        group.pend(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
+        group.set_pending(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
         delivery.claimed.push(Claimed { id, delivered_ms, deliveries });
     }
 
@@ -560,7 +560,7 @@ impl Reader<'_, '_> {
         let delivered_ms = self.now_ms;
         let deliveries = 1;
         for &id in fresh {
-            group.pend(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
+            group.set_pending(id, Pending { delivered_ms, deliveries, owner: Some(self.owner) });
             delivery.claimed.push(Claimed { id, delivered_ms, deliveries });
         }
     }

@@ -254,13 +254,13 @@ impl Change<'_, '_> {
         ctx.data.changed(key, Class::String, self.event);
 
         if let Some(at) = given {
-            ctx.data.tell(key, Class::Generic, "expire");
+            ctx.data.notify(key, Class::Generic, "expire");
             let mut room = [0; I64_TEXT_MAX];
             let at = format_i64(at, &mut room);
             ctx.data.effect([b"SET", key.name, text, b"PXAT", at].into_iter());
         } else if persists {
             if had.is_some() {
-                ctx.data.tell(key, Class::Generic, "persist");
+                ctx.data.notify(key, Class::Generic, "persist");
             }
             ctx.data.effect([b"SET", key.name, text].into_iter());
         } else {

@@ -178,7 +178,7 @@ pub(crate) fn store(
     ctx.data.changed(key, Class::String, "set");
 
     if let Some(at) = expiry {
-        ctx.data.tell(key, Class::Generic, "expire");
+        ctx.data.notify(key, Class::Generic, "expire");
         let mut room = [0; I64_TEXT_MAX];
         let at = format_i64(at, &mut room);
         ctx.data.effect([b"SET", key.name, value, b"PXAT", at].into_iter());

@@ -488,7 +488,7 @@ fn intersection<'a: 't, 't>(
     let Some((first, others)) = sources.split_first() else {
         return Box::new(std::iter::empty());
     };
-    let entries = first.entries(texts).take_while(|_| token::goes_on(sources.len()));
+    let entries = first.entries(texts).take_while(|_| token::should_continue(sources.len()));
     Box::new(entries.filter_map(move |entry| {
         let mut score = first.weigh(entry.score);
         for other in others {
@@ -510,7 +510,7 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
     if lookups <= first.len + walk {
         let is_only_here =
             |entry: &Entry<'_>| others.iter().all(|other| other.score(entry.member).is_none());
-        let entries = entries.take_while(|_| token::goes_on(sources.len()));
+        let entries = entries.take_while(|_| token::should_continue(sources.len()));
         return Ok(entries.filter(is_only_here).collect());
     }
 
@@ -519,8 +519,8 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
     for other in others {
         token::spend(other.len)?;
         let texts = int_texts(std::slice::from_ref(other), Operation::Union)?;
-        for struck in other.entries(&mut texts.iter()) {
-            if let Ok(at) = kept.binary_search_by(|(entry, _)| entry.member.cmp(struck.member)) {
+        for removed in other.entries(&mut texts.iter()) {
+            if let Ok(at) = kept.binary_search_by(|(entry, _)| entry.member.cmp(removed.member)) {
                 kept[at].1 = false;
             }
         }

@@ -71,7 +71,7 @@ fn integer(arg: &[u8]) -> Result<i64> {
 
 /// Parses an argument as a document.
 fn value(env: &Env<'_>, arg: &[u8]) -> Result<Json> {
-    let trailing = if env.is_obeyed { Trailing::Ignore } else { Trailing::Refuse };
+    let trailing = if env.is_replayed { Trailing::Ignore } else { Trailing::Refuse };
     Json::parse_with(arg, trailing).map_err(ReplyError::new)
 }
 
@@ -160,7 +160,7 @@ fn reply_all<T>(
 ) {
     reply.array(results.len());
     for result in results {
-        if !token::goes_on(1) {
+        if !token::should_continue(1) {
             return;
         }
         match result {

@@ -136,7 +136,7 @@ pub(crate) fn modern(text: &[u8]) -> Vec<u8> {
 /// linear time. Fails if the command must stop.
 fn compile(pattern: &[u8]) -> Result<Option<regex::bytes::Regex>> {
     // Compiling may take milliseconds.
-    token::look()?;
+    token::poll()?;
     token::check()?;
     let Ok(pattern) = std::str::from_utf8(pattern) else { return Ok(None) };
     let mut builder = regex::bytes::RegexBuilder::new(pattern);

@@ -130,7 +130,7 @@ impl Queue {
             }
         }
         state.asleep.insert((obstacle, number));
-        self.show_counts(&state);
+        self.publish_counts(&state);
     }
 
     fn remove(&self, number: u64) {
@@ -139,11 +139,11 @@ impl Queue {
             state.asleep.remove(&(wait.obstacle, number));
         }
         state.urgent.remove(&number);
-        self.show_counts(&state);
+        self.publish_counts(&state);
         state.wake(Obstacle::Ticket(number));
     }
 
-    fn show_counts(&self, state: &State) {
+    fn publish_counts(&self, state: &State) {
         self.count.store(state.tickets.len(), SeqCst);
         self.urgent_count.store(state.urgent.len(), SeqCst);
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ochre_kit::{BoxError, Kit};
 use ochre_server::{Allocator, Ochre};
-use ochre_testkit::Folder;
+use ochre_testkit::TempDir;
 use redis::aio::MultiplexedConnection;
 use tokio::time::{Instant, sleep};
 
@@ -85,8 +85,8 @@ fn serve(file: &str) -> Result<(), BoxError> {
 
 async fn conduct(seconds: u64, program: &Path, topology: &str) -> Result<(), BoxError> {
     let database = Ochre::start()?;
-    let folder = Folder::new("chaos");
-    let mut servers = Servers::start(program, topology, folder.path()).await?;
+    let dir = TempDir::new("chaos");
+    let mut servers = Servers::start(program, topology, dir.path()).await?;
     let args = ["worker", topology, &servers.entry_ports(), database.url()];
     let start = |_| Player::start(&std::env::current_exe()?, &args);
     let mut workers = (0..PROCESSES).map(start).collect::<Result<Vec<_>, _>>()?;

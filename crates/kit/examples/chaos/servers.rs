@@ -77,7 +77,7 @@ impl Servers {
     pub(crate) async fn start(
         program: &Path,
         topology: &str,
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Servers, BoxError> {
         let (servers, sentinels) = match topology {
             "cluster" => (6, 0),
@@ -103,7 +103,7 @@ impl Servers {
                 ),
                 _ => data.to_owned(),
             };
-            let dir = format!("{}/{index}", folder.display());
+            let dir = format!("{}/{index}", dir.display());
             let file = format!("{dir}/server.conf");
             std::fs::create_dir(&dir)?;
             std::fs::write(&file, format!("bind 127.0.0.1\nport {port}\ndir {dir}\n{role}\n"))?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use ochre_kit::Kit;
-use ochre_testkit::{Client, Folder, Server, free_port, login};
+use ochre_testkit::{Client, Server, TempDir, free_port, login};
 use redis::ConnectionAddr;
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
@@ -110,7 +110,7 @@ pub(crate) struct Watched {
 pub(crate) struct Sentinel {
     pub(crate) child: Child,
     pub(crate) port: u16,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
 impl Watched {
@@ -152,21 +152,21 @@ impl Watched {
 
 impl Sentinel {
     fn of(primary: &Server, quorum: usize, down_after_ms: u32) -> Sentinel {
-        let folder = Folder::new("kit-sentinel");
+        let dir = TempDir::new("kit-sentinel");
         let port = free_port();
-        let file = folder.join("sentinel.conf");
+        let file = dir.join("sentinel.conf");
         let (user, password) = login(primary.port()).unwrap();
         let text = format!(
             "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor shop 127.0.0.1 {} {quorum}\n\
              sentinel auth-user shop {user}\nsentinel auth-pass shop {password}\n\
              sentinel down-after-milliseconds shop {down_after_ms}\nsentinel failover-timeout shop 10000\n",
-            folder.path().display(),
+            dir.path().display(),
             primary.port()
         );
         fs::write(&file, text).unwrap();
         let mut command = Command::new(program().find().unwrap());
         command.arg(&file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
-        Sentinel { child: command.spawn().unwrap(), port, _folder: folder }
+        Sentinel { child: command.spawn().unwrap(), port, _dir: dir }
     }
 }
 

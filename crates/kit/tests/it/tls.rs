@@ -2,15 +2,15 @@
 
 use ochre_kit::Kit;
 use ochre_server::Ochre;
-use ochre_testkit::{Folder, free_port};
+use ochre_testkit::{TempDir, free_port};
 use redis::{Client, TlsCertificates};
 
 #[tokio::test]
 async fn a_kit_speaks_tls() {
-    let folder = Folder::new("kit-tls");
+    let dir = TempDir::new("kit-tls");
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let certificate = folder.join("server.crt");
-    let key = folder.join("server.key");
+    let certificate = dir.join("server.crt");
+    let key = dir.join("server.key");
     std::fs::write(&certificate, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
     let port = free_port();

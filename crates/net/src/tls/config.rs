@@ -371,8 +371,8 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
     if let Some(file) = &options.ca_file {
         add(file).map_err(|why| failed(file, why))?;
     }
-    if let Some(folder) = &options.ca_dir {
-        for path in files_of(folder).map_err(|error| failed(folder, PemError::Io(error)))? {
+    if let Some(dir) = &options.ca_dir {
+        for path in files_of(dir).map_err(|error| failed(dir, PemError::Io(error)))? {
             if let Err(why) = add(&path) {
                 notices.push(format!("tls-ca-cert-dir: {} is left out: {why}", path.display()));
             }
@@ -381,9 +381,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
 
     match (&options.ca_file, &options.ca_dir) {
         (None, None) => Err(ConfigError::NoAuthority),
-        (_, Some(folder)) if roots.is_empty() => {
-            Err(failed(folder, PemError::NoCertificateInDirectory))
-        }
+        (_, Some(dir)) if roots.is_empty() => Err(failed(dir, PemError::NoCertificateInDirectory)),
         _ => Ok(roots),
     }
 }
@@ -447,7 +445,7 @@ impl ServerCertVerifier for Verifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::testing::{Authority, Folder};
+    use crate::tls::testing::{Authority, Dir};
 
     fn error(options: &Options) -> String {
         Acceptor::new(options).map(drop).unwrap_err().to_string()
@@ -456,8 +454,8 @@ mod tests {
     #[test]
     fn the_error_names_the_missing_or_invalid_option() {
         let authority = Authority::new();
-        let folder = Folder::new("config");
-        let good = folder.options(&authority, "server");
+        let dir = Dir::new("config");
+        let good = dir.options(&authority, "server");
         assert!(Acceptor::new(&good).unwrap().notices.is_empty());
         let bad = |change: fn(&mut Options)| {
             let mut options = good.clone();
@@ -483,7 +481,7 @@ mod tests {
         assert!(bad(|o| o.protocols = "TLSv1".into()).contains("neither is left"));
         assert_eq!(bad(|o| o.ciphers = "FOO".into()), "Failed to configure ciphers: FOO");
         assert_eq!(bad(|o| o.cipher_suites = "X".into()), "Failed to configure ciphersuites: X");
-        let mut other = folder.options(&authority, "other");
+        let mut other = dir.options(&authority, "other");
         other.cert_file = good.cert_file;
         assert!(error(&other).contains("it is not the key of the certificate"));
     }
@@ -491,14 +489,14 @@ mod tests {
     #[test]
     fn unusable_ca_files_and_ciphers_are_skipped_with_a_notice() {
         let authority = Authority::new();
-        let folder = Folder::new("folder");
-        let mut options = folder.options(&authority, "server");
+        let dir = Dir::new("directory");
+        let mut options = dir.options(&authority, "server");
         let file = options.ca_file.take().unwrap();
-        options.ca_dir = Some(folder.0.join("authorities"));
+        options.ca_dir = Some(dir.0.join("authorities"));
         fs::create_dir_all(options.ca_dir.as_deref().unwrap()).unwrap();
         assert!(error(&options).contains("no file there holds a certificate"));
-        fs::copy(file, folder.0.join("authorities/one.pem")).unwrap();
-        fs::write(folder.0.join("authorities/two.pem"), b"none").unwrap();
+        fs::copy(file, dir.0.join("authorities/one.pem")).unwrap();
+        fs::write(dir.0.join("authorities/two.pem"), b"none").unwrap();
         options.protocols = "TLSv1.1 TLSv1.3".into();
         options.ciphers = "ALL:AES128-SHA".into();
         let notices = Acceptor::new(&options).unwrap().notices;

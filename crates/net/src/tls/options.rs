@@ -27,22 +27,22 @@ impl Stamp {
             &options.ca_file,
         ];
         let mut paths: Vec<PathBuf> = files.into_iter().flatten().cloned().collect();
-        if let Some(folder) = &options.ca_dir {
-            paths.extend(files_of(folder).unwrap_or_default());
+        if let Some(dir) = &options.ca_dir {
+            paths.extend(files_of(dir).unwrap_or_default());
         }
-        Stamp(paths.into_iter().map(|path| (path.clone(), look(&path))).collect())
+        Stamp(paths.into_iter().map(|path| (path.clone(), stamp_of(&path))).collect())
     }
 }
 
-fn look(path: &Path) -> FileStamp {
+fn stamp_of(path: &Path) -> FileStamp {
     let meta = fs::metadata(path).ok()?;
     Some((meta.modified().ok()?, meta.len()))
 }
 
 /// Lists a directory's regular files, following symbolic links, sorted by name.
-pub(super) fn files_of(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+pub(super) fn files_of(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_file() {
             files.push(path);
@@ -58,14 +58,14 @@ mod tests {
 
     #[test]
     fn a_stamp_changes_with_its_files() {
-        let folder = std::env::temp_dir().join(format!("ochre-stamp-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let cert = folder.join("cert");
+        let dir = std::env::temp_dir().join(format!("ochre-stamp-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let cert = dir.join("cert");
         fs::write(&cert, b"one").unwrap();
         let options = Options {
             cert_file: Some(cert.clone()),
-            key_file: Some(folder.join("missing")),
-            ca_dir: Some(folder.clone()),
+            key_file: Some(dir.join("missing")),
+            ca_dir: Some(dir.clone()),
             ..Options::default()
         };
         let first = Stamp::of(&options);
@@ -73,8 +73,8 @@ mod tests {
         fs::write(&cert, b"longer").unwrap();
         let second = Stamp::of(&options);
         assert_ne!(first, second);
-        fs::write(folder.join("another"), b"").unwrap();
+        fs::write(dir.join("another"), b"").unwrap();
         assert_ne!(second, Stamp::of(&options));
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(dir).unwrap();
     }
 }

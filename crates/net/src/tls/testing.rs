@@ -39,13 +39,13 @@ impl Authority {
 }
 
 /// A temporary directory, removed on drop.
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub(crate) struct Dir(pub(crate) PathBuf);
 
-impl Folder {
+impl Dir {
     pub(crate) fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("ochre-tls-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        Self(folder)
+        let dir = std::env::temp_dir().join(format!("ochre-tls-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        Self(dir)
     }
 
     /// Writes a CA and a certificate issued by it to files. Returns options that refer to them.
@@ -66,7 +66,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for Dir {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(&self.0));
     }

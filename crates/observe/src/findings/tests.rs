@@ -69,7 +69,7 @@ fn a_healthy_server_has_no_finding() {
 #[test]
 fn a_flush_or_a_large_deletion_is_reported_until_it_is_restored() {
     let of = |verb, keys, job| {
-        let hold = Some(Hold { folder: "x".into(), snapshot_s: None, is_exact: true });
+        let hold = Some(Hold { dir: "x".into(), snapshot_s: None, is_exact: true });
         let deletion =
             Deletion { verb, keys, job, hold, example: "k".into(), ..Deletion::default() };
         titles(|it| it.deletions.push(deletion))

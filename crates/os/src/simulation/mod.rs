@@ -144,10 +144,10 @@ impl Simulation {
             }
         }));
 
-        // On one processor a turn passes several times faster. New threads inherit it.
-        let mut processor = rustix::thread::CpuSet::new();
-        processor.set(rustix::thread::sched_getcpu());
-        let _is_only_slower = rustix::thread::sched_setaffinity(None, &processor);
+        // On one CPU a turn passes several times faster. New threads inherit it.
+        let mut cpu = rustix::thread::CpuSet::new();
+        cpu.set(rustix::thread::sched_getcpu());
+        let _is_only_slower = rustix::thread::sched_setaffinity(None, &cpu);
         simulation
     }
 

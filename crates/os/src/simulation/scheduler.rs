@@ -24,7 +24,7 @@ pub(crate) type ThreadId = usize;
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// Preemption points that the thread passes before it loses its processor.
+    /// Preemption points that the thread passes before it loses its CPU.
     static POINTS_LEFT: Cell<u64> = const { Cell::new(0) };
     /// The drop of this variable ends the thread. It is set first, and so dropped last.
     static LIFE: Cell<Option<Life>> = const { Cell::new(None) };

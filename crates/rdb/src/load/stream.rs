@@ -9,7 +9,7 @@ use super::Input;
 use crate::error::{LoadError, Result};
 use crate::format::kind;
 use crate::idempotence;
-use crate::save::NOBODY;
+use crate::save::PLACEHOLDER_CONSUMER;
 
 const BAD_TIME: LoadError = LoadError::Corrupt("stream: time or count out of range");
 
@@ -111,7 +111,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
         return Err(LoadError::Corrupt("stream: a pending entry without consumer"));
     }
     for (id, (entry, _)) in pending {
-        group.pend(id, entry);
+        group.set_pending(id, entry);
     }
     Ok(group)
 }
@@ -129,7 +129,7 @@ fn consumer<R: Read>(
         _ => seen_ms,
     };
     // This placeholder is saved for pending entries that have no owner.
-    let owner: Option<ConsumerId> = if name == NOBODY && seen_ms == 0 {
+    let owner: Option<ConsumerId> = if name == PLACEHOLDER_CONSUMER && seen_ms == 0 {
         None
     } else {
         let (owner, is_new) = group.add_consumer(&name, seen_ms);
@@ -144,7 +144,7 @@ fn consumer<R: Read>(
     assign(input, owner, pending)?;
 
     // A real consumer with the placeholder's name is saved together with the unowned entries.
-    if name == NOBODY {
+    if name == PLACEHOLDER_CONSUMER {
         for (entry, _) in pending.values_mut() {
             if entry.owner == owner && entry.delivered_ms == 0 {
                 entry.owner = None;

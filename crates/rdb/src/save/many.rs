@@ -1,7 +1,7 @@
 //! Encodes many keys in sequence, and stops compressing short strings when that saves no space.
 //!
 //! Failed attempts to compress short random strings can take much of a save's CPU time. So after
-//! [`VAIN_MAX`] short strings in a row fail to compress, only one in [`TRY_EVERY`] is tried, until
+//! [`FAILURES_MAX`] short strings in a row fail to compress, only one in [`TRY_EVERY`] is tried, until
 //! one succeeds. If one string in a hundred compresses, compression stays on most of the time;
 //! below that, there is little to gain. Long strings are always tried, because LZF skips quickly
 //! over incompressible data.
@@ -13,7 +13,7 @@ use crate::format::Dialect;
 use crate::record::{KeyMeta, ValueRef};
 
 /// Consecutive failed compression attempts before backing off.
-const VAIN_MAX: u32 = 512;
+const FAILURES_MAX: u32 = 512;
 /// While backed off, one in this many short strings is tried.
 const TRY_EVERY: u32 = 16;
 /// Maximum length of a short string.
@@ -24,7 +24,7 @@ const SHORT_MAX: usize = 128;
 pub struct KeysEncoder {
     dialect: Dialect,
     /// Number of consecutive failed compression attempts.
-    vain: u32,
+    failures: u32,
     /// Number of strings since the last compression attempt.
     passed: u32,
 }
@@ -32,7 +32,7 @@ pub struct KeysEncoder {
 impl KeysEncoder {
     /// Creates an encoder that starts by trying every string.
     pub fn new(dialect: Dialect) -> Self {
-        Self { dialect, vain: 0, passed: 0 }
+        Self { dialect, failures: 0, passed: 0 }
     }
 
     /// Appends a key's record, as [`encode_key`] does.
@@ -53,7 +53,7 @@ impl KeysEncoder {
     fn put_short(&mut self, out: &mut Vec<u8>, key: &[u8], text: &[u8]) {
         let value = ValueRef::Text(text);
         self.passed += 1;
-        if self.vain >= VAIN_MAX && self.passed < TRY_EVERY {
+        if self.failures >= FAILURES_MAX && self.passed < TRY_EVERY {
             return put_keyed(out, key, value, &self.dialect.compress(false));
         }
         self.passed = 0;
@@ -62,7 +62,7 @@ impl KeysEncoder {
         let plain =
             1 + [key, text].map(|s| len_bytes(s.len() as u64) + s.len()).iter().sum::<usize>();
         let gains = out.len() - start < plain;
-        self.vain = if gains { 0 } else { self.vain.saturating_add(1) };
+        self.failures = if gains { 0 } else { self.failures.saturating_add(1) };
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
         let plain = 1 + 4 + 33;
         let small = size(&mut encoder, &even);
         assert!(small < 20);
-        for _ in 0..VAIN_MAX {
+        for _ in 0..FAILURES_MAX {
             assert_eq!(size(&mut encoder, random), plain);
         }
         // A few strings stay uncompressed until the next attempt. All later ones are compressed.
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn compression_is_always_tried_on_long_strings() {
         let mut encoder = KeysEncoder::new(Dialect::REDIS_7_0);
-        for _ in 0..2 * VAIN_MAX {
+        for _ in 0..2 * FAILURES_MAX {
             size(&mut encoder, b"0123456789abcdefghijklmnopqrstuv");
         }
         assert!(size(&mut encoder, &[b'a'; SHORT_MAX + 1]) < 20);

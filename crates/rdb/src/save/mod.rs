@@ -35,7 +35,7 @@ mod stream;
 pub(crate) use self::collection::plain_hash;
 pub use self::many::KeysEncoder;
 pub use self::parts::PartsEncoder;
-pub(crate) use self::stream::NOBODY;
+pub(crate) use self::stream::PLACEHOLDER_CONSUMER;
 use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
 use ochre_types::packed::Entry;

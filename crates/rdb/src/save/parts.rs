@@ -15,7 +15,8 @@ use ochre_types::stream::{ConsumerId, Pending, StreamId};
 
 use super::collection::put_page;
 use super::stream::{
-    ConsumerTimes, NOBODY, put_block, put_consumer, put_group_head, put_pending, put_tail,
+    ConsumerTimes, PLACEHOLDER_CONSUMER, put_block, put_consumer, put_group_head, put_pending,
+    put_tail,
 };
 use super::{put_len, put_meta, put_string};
 use crate::format::{Dialect, Family, kind};
@@ -197,15 +198,22 @@ impl PartsEncoder {
         let Form::Stream(stream) = &mut self.form else { return };
         let Some(OpenGroup { head, mut owned }) = stream.group.take() else { return };
         let ownerless = owned.remove(&None).unwrap_or_default();
-        let has_nobody = head.consumers.iter().any(|consumer| *consumer.name == *NOBODY);
-        let adds_one = !has_nobody && !ownerless.is_empty();
+        let has_placeholder =
+            head.consumers.iter().any(|consumer| *consumer.name == *PLACEHOLDER_CONSUMER);
+        let adds_one = !has_placeholder && !ownerless.is_empty();
         put_len(out, (head.consumers.len() + usize::from(adds_one)) as u64);
         if adds_one {
-            put_consumer(out, NOBODY, ConsumerTimes::NEVER, &ownerless, &self.dialect);
+            put_consumer(
+                out,
+                PLACEHOLDER_CONSUMER,
+                ConsumerTimes::NEVER,
+                &ownerless,
+                &self.dialect,
+            );
         }
         for consumer in &head.consumers {
             let mut ids = owned.remove(&Some(consumer.id.number())).unwrap_or_default();
-            if *consumer.name == *NOBODY && !ownerless.is_empty() {
+            if *consumer.name == *PLACEHOLDER_CONSUMER && !ownerless.is_empty() {
                 ids.extend_from_slice(&ownerless);
                 ids.sort_unstable();
             }

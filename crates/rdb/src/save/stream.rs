@@ -20,7 +20,7 @@
 //!
 //! Raw 16-byte IDs are big-endian. Every pending entry has to belong to a consumer, or Redis and
 //! Valkey reject the file. Unowned entries (XNACK) are therefore assigned to an unnamed placeholder
-//! consumer ([`NOBODY`]), which loading removes again. Deduplication state (XADD IDMP) is
+//! consumer ([`PLACEHOLDER_CONSUMER`]), which loading removes again. Deduplication state (XADD IDMP) is
 //! written before the record, see [`crate::idempotence`].
 
 use ochre_types::capture::{GroupHead, StreamHead};
@@ -31,7 +31,7 @@ use crate::format::{Dialect, kind};
 
 /// Name of the placeholder consumer for unowned pending entries. Its seen time and its entries'
 /// delivery times are 0.
-pub(crate) const NOBODY: &[u8] = b"";
+pub(crate) const PLACEHOLDER_CONSUMER: &[u8] = b"";
 
 /// Appends a stream; returns its type.
 pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, dialect: &Dialect) -> u8 {
@@ -99,15 +99,15 @@ fn put_group(out: &mut Vec<u8>, group: &Group, dialect: &Dialect) {
             ownerless.push(id);
         }
     }
-    let nobody = group.find(NOBODY);
-    let adds_one = nobody.is_none() && !ownerless.is_empty();
+    let placeholder = group.find(PLACEHOLDER_CONSUMER);
+    let adds_one = placeholder.is_none() && !ownerless.is_empty();
     put_len(out, (group.consumers().len() + usize::from(adds_one)) as u64);
     if adds_one {
-        put_consumer(out, NOBODY, ConsumerTimes::NEVER, &ownerless, dialect);
+        put_consumer(out, PLACEHOLDER_CONSUMER, ConsumerTimes::NEVER, &ownerless, dialect);
     }
     for (id, consumer) in group.consumers() {
         let mut ids: Vec<StreamId> = consumer.pending_from(StreamId::MIN).collect();
-        if nobody == Some(id) && !ownerless.is_empty() {
+        if placeholder == Some(id) && !ownerless.is_empty() {
             ids.extend_from_slice(&ownerless);
             ids.sort_unstable();
         }

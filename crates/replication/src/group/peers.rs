@@ -162,9 +162,9 @@ impl Machine {
     /// Whether no majority has answered this primary for `sync-timeout`. It should then look down,
     /// so that the sentinels or the cluster choose another one (rule 20).
     pub fn is_cut_off(&self) -> bool {
-        let patience_ms = self.config.timeout_ms.max(SILENT_MS);
+        let timeout_ms = self.config.timeout_ms.max(SILENT_MS);
         !matches!(self.role, Role::Follower)
-            && self.facts.now - self.reached_quorum_at.max(self.served_at) > patience_ms
+            && self.facts.now - self.reached_quorum_at.max(self.served_at) > timeout_ms
     }
 
     /// The addresses to send requests to.

@@ -148,18 +148,18 @@ impl fmt::Display for Slots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, slots) in [("owned", &self.owned), ("given", &self.given)] {
             if !slots.is_empty() {
-                write!(f, " {name}={}", show_ranges(slots))?;
+                write!(f, " {name}={}", format_ranges(slots))?;
             }
         }
         for OpenMove { is_leaving, name, partner, shard, slots } in &self.moves {
             let side = if *is_leaving { "leaving" } else { "taken" };
-            write!(f, " move={side}/{name}/{partner}/{shard}/{}", show_ranges(slots))?;
+            write!(f, " move={side}/{name}/{partner}/{shard}/{}", format_ranges(slots))?;
         }
         Ok(())
     }
 }
 
-fn show_ranges(slots: &SlotSet) -> String {
+fn format_ranges(slots: &SlotSet) -> String {
     Vec::from_iter(slots.ranges().iter().map(|(first, last)| format!("{first}-{last}"))).join(",")
 }
 

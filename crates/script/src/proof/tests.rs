@@ -298,7 +298,7 @@ fn another_name_of_redis_call_and_next_are_followed() {
     }
 }
 
-fn verdict(code: &str, name: &str) -> Result<(), Doubt> {
+fn verdict(code: &str, name: &str) -> Result<(), ProofError> {
     of_script(expanded(code).as_bytes(), &lookup).check(&[b"time", name.as_bytes()], &lookup)
 }
 
@@ -309,7 +309,7 @@ fn a_name_from_the_arguments_is_checked_at_each_run() {
     {
         assert_eq!(verdict(code, "SET"), Ok(()));
         for (name, reason) in [("rename", UNDECLARED), ("keys", LOOSE), ("object", UNKNOWN_NAME)] {
-            assert_eq!(verdict(code, name), Err(Doubt { line: 2, reason }));
+            assert_eq!(verdict(code, name), Err(ProofError { line: 2, reason }));
         }
     }
 }
@@ -327,7 +327,11 @@ fn a_name_that_may_differ_from_its_argument_is_not_proven() {
         "redis.call(KEYS[1])",
         "redis.call(unpack(ARGV))",
     ] {
-        assert_eq!(verdict(code, "time"), Err(Doubt { line: 1, reason: UNKNOWN_NAME }), "{code}");
+        assert_eq!(
+            verdict(code, "time"),
+            Err(ProofError { line: 1, reason: UNKNOWN_NAME }),
+            "{code}"
+        );
     }
 }
 

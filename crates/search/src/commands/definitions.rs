@@ -158,12 +158,12 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let catalog = service(ctx)?.catalog();
     if ctx.db() != 0 {
         return Err(error!("Cannot create index on db != 0"));
-    } else if catalog.aliases.contains_key(name) && !ctx.data.env.is_obeyed {
+    } else if catalog.aliases.contains_key(name) && !ctx.data.env.is_replayed {
         // The new index would get the queries that are meant for the alias.
         return Err(error!("Index name conflicts with an existing alias"));
     } else if catalog.indexes.contains_key(name) {
         return repeated.reply(ctx, error!("Index already exists"));
-    } else if catalog.indexes.len() >= INDEXES_MAX && !ctx.data.env.is_obeyed {
+    } else if catalog.indexes.len() >= INDEXES_MAX && !ctx.data.env.is_replayed {
         return Err(error!("There are {INDEXES_MAX} indexes already"));
     }
     let schema = Schema::parse(&ctx.args[2..])?;
@@ -229,7 +229,7 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
 
 /// Fails unless the caller may delete all keys that a schema covers.
 fn check_deletion(ctx: &Ctx<'_>, schema: &Schema) -> Result {
-    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
+    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_replayed);
     let may = user.is_none_or(|user| schema.prefixes.iter().all(|it| user.writes_prefix(it)));
     if may { Ok(()) } else { Err(NO_RIGHT) }
 }
@@ -271,7 +271,7 @@ fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
     let skips_scan = args.take("skipinitialscan");
     if skips_scan {
         // The earlier writes must not get the new synonyms, however late they are indexed.
-        service(ctx)?.settle_writes(&mut ctx.data, &index);
+        service(ctx)?.refresh_writes(&mut ctx.data, &index);
     } else {
         scan_again(ctx, &index)?;
     }

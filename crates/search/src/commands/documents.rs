@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn write(ctx: &mut Ctx<'_>, schema: &Schema, key: Key<'_>) {
-    let is_there = ctx.data.look(key).is_some() && schema.covers(key.name);
+    let is_there = ctx.data.lookup_read(key).is_some() && schema.covers(key.name);
     if !is_there {
         return ctx.reply.null();
     }

@@ -40,7 +40,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         Ok(()) | Err(Stop::MaxMemory) => {}
         Err(reason) => return Err(reason.into()),
     }
-    search.settle_writes(&mut ctx.data, &index);
+    search.refresh_writes(&mut ctx.data, &index);
 
     // The progress is read first, so that a complete index never shows too few documents.
     let schema = &*index.schema();

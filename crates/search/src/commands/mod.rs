@@ -76,7 +76,7 @@ fn service<'a>(ctx: &Ctx<'a>) -> Result<&'a Search> {
 
 /// Fails unless the caller may read all keys that a schema covers.
 fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
-    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
+    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_replayed);
     let may_read = user.is_none_or(|user| schema.prefixes.iter().all(|it| user.reads_prefix(it)));
     if may_read { Ok(()) } else { Err(NO_RIGHT) }
 }

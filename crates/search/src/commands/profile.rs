@@ -51,15 +51,15 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
     }
 
-    let Profile { parsed_ns, settled_ns, root, warning } = profile.unwrap_or_default();
+    let Profile { parsed_ns, refreshed_ns, root, warning } = profile.unwrap_or_default();
     let ended_ns = ctx.data.env.server.ticks_ns();
     let rest_ns =
-        (ended_ns - settled_ns).saturating_sub(root.as_ref().map_or(0, |root| root.time_ns));
+        (ended_ns - refreshed_ns).saturating_sub(root.as_ref().map_or(0, |root| root.time_ns));
     let roots = Vec::from_iter(root.map(|root| part(root, is_limited, is_resp3 || has_shards)));
     let mut pairs = vec![
         ("Total profile time", time(ended_ns - began_ns)),
         ("Parsing time", time(parsed_ns - began_ns)),
-        ("Pipeline creation time", time(settled_ns - parsed_ns)),
+        ("Pipeline creation time", time(refreshed_ns - parsed_ns)),
         ("Result processing time", time(rest_ns)),
     ];
     pairs.extend(warning.map(|text| ("Warning", word(text))));

@@ -91,7 +91,7 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
 fn tags(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let at = index.schema().position(ctx.arg(2)).ok_or_else(|| error!("No such field"))?;
-    service(ctx)?.settle(&mut ctx.data, &index, &ctx.args[2..]);
+    service(ctx)?.refresh(&mut ctx.data, &index, &ctx.args[2..]);
     let contents = index.read();
     let tags = contents.columns[at].tags.as_ref().ok_or_else(|| error!("Not a tag field"))?;
     ctx.reply.set(tags.len());
@@ -144,10 +144,10 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         }
     });
 
-    search.settle(&mut ctx.data, &index, &ctx.args[2..]);
+    search.refresh(&mut ctx.data, &index, &ctx.args[2..]);
     let contents = index.read();
     words.retain(|(word, fields)| {
-        token::goes_on(10 + excluded.len())
+        token::should_continue(10 + excluded.len())
             && share(&contents, word, *fields) == 0.0
             && !excluded.iter().any(|terms| terms.contains(*word))
     });
@@ -202,7 +202,7 @@ fn share(contents: &Contents, term: &[u8], fields: FieldMask) -> f64 {
     let count = if contents.text_fields & !fields == 0 {
         postings.len()
     } else {
-        let all = postings.iter().take_while(|_| token::goes_on(1));
+        let all = postings.iter().take_while(|_| token::should_continue(1));
         all.filter(|(_, posting)| posting.fields & fields != 0).count()
     };
     count as f64 / contents.len().max(1) as f64

@@ -97,7 +97,7 @@ impl<'a> Union<'a> {
         }
         let Self { children, awake, asleep, .. } = self;
         while let Some(at) = awake.pop().or_else(|| pop_before(asleep, target)) {
-            if !token::goes_on(2) {
+            if !token::should_continue(2) {
                 return END;
             }
             let id = children[at].seek(target, timer);
@@ -171,7 +171,7 @@ impl<'a> Matcher<'a> {
 
     fn find(&mut self, mut target: DocId, timer: &Timer<'_>) -> DocId {
         fn first(ids: std::ops::Range<DocId>, mut test: impl FnMut(DocId) -> bool) -> DocId {
-            ids.take_while(|_| token::goes_on(1)).find(|id| test(*id)).unwrap_or(END)
+            ids.take_while(|_| token::should_continue(1)).find(|id| test(*id)).unwrap_or(END)
         }
 
         match &mut self.kind {
@@ -197,7 +197,7 @@ impl<'a> Matcher<'a> {
                 target
             }
             Kind::And(children, window) => loop {
-                if !token::goes_on(children.len()) {
+                if !token::should_continue(children.len()) {
                     return END;
                 }
                 // The first child that skips the target sets the next one, until all agree.
@@ -215,11 +215,13 @@ impl<'a> Matcher<'a> {
     /// Calls `visit` with each child at the current match, until it returns false.
     #[inline]
     fn each_at_match(&self, mut visit: impl FnMut(&Self) -> bool) {
-        let mut goes_on = |child: &Self| child.id != self.id || visit(child);
+        let mut should_continue = |child: &Self| child.id != self.id || visit(child);
         match &self.kind {
-            Kind::And(children, _) => _ = children.iter().all(goes_on),
-            Kind::Or(union) => _ = union.awake.iter().all(|at| goes_on(&union.children[*at])),
-            Kind::Optional(child, _) => _ = goes_on(child),
+            Kind::And(children, _) => _ = children.iter().all(should_continue),
+            Kind::Or(union) => {
+                _ = union.awake.iter().all(|at| should_continue(&union.children[*at]))
+            }
+            Kind::Optional(child, _) => _ = should_continue(child),
             _ => {}
         }
     }
@@ -261,13 +263,14 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
     }
 
     let lists = children.iter().filter_map(Matcher::positions);
-    let lists = SmallVec::<[_; 4]>::from_iter(lists.take_while(|list| token::goes_on(list.len())));
+    let lists =
+        SmallVec::<[_; 4]>::from_iter(lists.take_while(|list| token::should_continue(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
 
     if window.in_order {
         for &start in first {
-            if !token::goes_on(lists.len()) {
+            if !token::should_continue(lists.len()) {
                 break;
             }
             let end = others.iter().try_fold(start, |previous, list| next_after(list, previous));
@@ -281,7 +284,7 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
     // Any of the words may come first, so each is tried as the start of the window.
     for (leader, starts) in lists.iter().enumerate() {
         for &start in starts {
-            if !token::goes_on(lists.len()) {
+            if !token::should_continue(lists.len()) {
                 break;
             }
             if window_end(&lists, leader, start).is_some_and(|end| end - start <= span_max) {

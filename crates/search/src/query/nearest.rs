@@ -57,7 +57,7 @@ impl<'a> IndexView<'a> {
     /// The documents with a vector within `radius`, each with its least distance.
     pub(super) fn within(self, radius: f64, near: &Near) -> HashMap<DocId, f64> {
         let Some((column, field)) = self.vector_field(near) else { return HashMap::new() };
-        let Some(vectors) = column.vectors.as_ref().filter(|_| token::look().is_ok()) else {
+        let Some(vectors) = column.vectors.as_ref().filter(|_| token::poll().is_ok()) else {
             return HashMap::new();
         };
         let epsilon = near.epsilon.unwrap_or(field.epsilon);

@@ -73,7 +73,7 @@ impl<'a> Planner<'a> {
             Clause::Tags(field, patterns) => {
                 let mut found = Vec::new();
                 if let Some(tags) = &contents.columns[*field].tags {
-                    for pattern in patterns.iter().take_while(|_| token::goes_on(10)) {
+                    for pattern in patterns.iter().take_while(|_| token::should_continue(10)) {
                         self.expand(tags, pattern, FieldMask::MAX, |_| true, &mut found);
                     }
                 }
@@ -216,7 +216,8 @@ impl<'a> Planner<'a> {
         }
 
         let head = pattern.head();
-        let is_candidate = |text: &&[u8]| text.starts_with(head) && token::goes_on(1 + text.len());
+        let is_candidate =
+            |text: &&[u8]| text.starts_with(head) && token::should_continue(1 + text.len());
         keep(&mut dictionary.texts_from(head).take_while(is_candidate).filter(|text| fits(text)));
     }
 
@@ -244,7 +245,7 @@ impl<'a> Planner<'a> {
         test: impl Fn(DocId) -> bool + 'a,
     ) -> Matcher<'a> {
         let count = self.index.contents.len();
-        let mut candidates = candidates.take_while(|_| token::goes_on(1));
+        let mut candidates = candidates.take_while(|_| token::should_continue(1));
         let few = probes.min(count / SCAN_SHARE) + LISTED_MIN;
         let mut found = Vec::from_iter(candidates.by_ref().take(few));
         if candidates.next().is_some() {

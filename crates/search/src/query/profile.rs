@@ -5,10 +5,10 @@ use super::{Clause, Pattern};
 
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// The monotonic time at which the query was parsed. `settled_ns` is the time at which the
+    /// The monotonic time at which the query was parsed. `refreshed_ns` is the time at which the
     /// index was up to date.
     pub(crate) parsed_ns: u64,
-    pub(crate) settled_ns: u64,
+    pub(crate) refreshed_ns: u64,
     pub(crate) root: Option<Part>,
     /// The reason why results may be missing.
     pub(crate) warning: Option<&'static str>,

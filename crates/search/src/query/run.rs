@@ -201,7 +201,7 @@ pub(crate) fn run(
 
     let page = ranked.get(wanted.page.skipped..).unwrap_or_default();
     let mut explanations = if wanted.explains { run.explain(page) } else { HashMap::new() };
-    for found in page.iter().take_while(|_| token::goes_on(1 + wanted.values.len())) {
+    for found in page.iter().take_while(|_| token::should_continue(1 + wanted.values.len())) {
         let explanation =
             wanted.explains.then(|| explanations.remove(&found.id).unwrap_or_default());
         if sink(Matched { run: &run, found: *found, explanation }).is_break() {
@@ -271,7 +271,7 @@ impl<'a> Run<'a> {
         mut visit: impl FnMut(&Matcher<'_>) -> ControlFlow<()>,
     ) {
         let has_expired = self.index.contents.has_expired(self.index.now);
-        while root.seek(root.id + 1, self.timer) != END && token::goes_on(1) {
+        while root.seek(root.id + 1, self.timer) != END && token::should_continue(1) {
             if (!has_expired || self.index.is_live(root.id)) && visit(root).is_break() {
                 return;
             }
@@ -361,7 +361,9 @@ impl<'a> Run<'a> {
         loop {
             let (key, id) = if is_descending { numbers.next_back() } else { numbers.next() }?;
             // Equal numbers are ordered by their writes, so all of them are candidates.
-            if count >= self.wanted.page.end() && previous != Some(key) || !token::goes_on(5) {
+            if count >= self.wanted.page.end() && previous != Some(key)
+                || !token::should_continue(5)
+            {
                 return Some(best.into_sorted());
             }
             previous = Some(key);

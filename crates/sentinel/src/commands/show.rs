@@ -117,7 +117,7 @@ impl Sentinel {
 
     fn show_peer(&self, primary: &Primary, run_id: &str, peer: &Peer, reply: &mut Reply<'_>) {
         let mut flags = self.flags(&peer.node, false, "sentinel");
-        if peer.says_down {
+        if peer.reports_down {
             flags.push("master_down");
         }
         let mut fields = Fields(Vec::new());

@@ -72,7 +72,7 @@ enum CheckError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Task {
     /// Report problems without modifying the file.
-    Look,
+    Check,
     /// Truncate the torn or corrupt tail.
     Fix,
     /// Truncate before the first annotation later than this Unix second.
@@ -87,11 +87,11 @@ pub(super) fn run<W: Write>(
 ) -> bool {
     let mut copy = None;
     let (task, path) = match args {
-        [path] => (Task::Look, path),
+        [path] => (Task::Check, path),
         [flag, path] if flag == "--fix" => (Task::Fix, path),
         [flag, target, path] if flag == "--copy-to" => {
             copy = Some(Path::new(target));
-            (Task::Look, path)
+            (Task::Check, path)
         }
         [flag, time, path] if flag == "--truncate-to-timestamp" => {
             match time.to_str().and_then(|text| text.parse().ok()).filter(|time| *time > 0) {
@@ -177,11 +177,11 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         let manifest = Manifest::parse(&text)
             .map_err(|invalid| CheckError::Manifest { path: path.to_owned(), invalid })?;
 
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
+        let dir = path.parent().unwrap_or(Path::new("")).to_owned();
         let last = manifest.increments.last().or(manifest.base.as_ref());
         let last = last.ok_or(CheckError::NoFiles)?.name.clone();
         let part = |name: &String, label| Part {
-            path: folder.join(name),
+            path: dir.join(name),
             name: name.clone(),
             label,
             is_last: *name == last,

@@ -89,7 +89,7 @@ pub(super) fn check<R: Read, W: Write>(
         Err(error) => {
             report.line("--- RDB ERROR DETECTED ---");
             report.line(&format!("[offset 0] {error}"));
-            say_counts(&counts, report);
+            print_counts(&counts, report);
             return None;
         }
     };
@@ -100,8 +100,8 @@ pub(super) fn check<R: Read, W: Write>(
             Ok(Item::End) => break,
             Ok(item) => count(item, now_ms, reader.offset(), &mut counts, report),
             Err(error) => {
-                say_failure(&reader, &error, report);
-                say_counts(&counts, report);
+                print_failure(&reader, &error, report);
+                print_counts(&counts, report);
                 return None;
             }
         }
@@ -121,7 +121,7 @@ pub(super) fn check<R: Read, W: Write>(
     }
 
     report.line(&format!("[offset {offset}] \\o/ RDB looks OK! \\o/"));
-    say_counts(&counts, report);
+    print_counts(&counts, report);
     Some(reader.into_rest())
 }
 
@@ -154,7 +154,7 @@ fn count<W: Write>(
     }
 }
 
-fn say_failure<R: Read, W: Write>(
+fn print_failure<R: Read, W: Write>(
     reader: &RdbReader<R>,
     error: &LoadError,
     report: &mut Report<W>,
@@ -174,7 +174,7 @@ fn say_failure<R: Read, W: Write>(
     }
 }
 
-fn say_counts<W: Write>(counts: &Counts, report: &mut Report<W>) {
+fn print_counts<W: Write>(counts: &Counts, report: &mut Report<W>) {
     report.line(&format!("[info] {} keys read", counts.keys));
     report.line(&format!("[info] {} expires", counts.expires));
     report.line(&format!("[info] {} already expired", counts.expired));

@@ -57,7 +57,7 @@ pub(crate) struct Parts {
     /// Returns the current settings and their version.
     pub(crate) settings: Box<dyn Fn() -> (u64, Settings) + Send>,
     /// Whether DEBUG SLEEP has suspended the whole server, to test a failover.
-    pub(crate) stands_still: Box<dyn Fn() -> bool + Send>,
+    pub(crate) is_suspended: Box<dyn Fn() -> bool + Send>,
     /// Random seed for IDs and delays.
     pub(crate) seed: u64,
 }
@@ -167,7 +167,7 @@ impl Driver {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => return error,
                 _ => {}
             }
-            while (self.parts.stands_still)() {
+            while (self.parts.is_suspended)() {
                 thread::sleep(SUSPENDED_POLL_INTERVAL);
             }
 
@@ -242,7 +242,7 @@ impl Driver {
                 Request::Publish { kind, channel, message } => {
                     // The message may tell of a write, which must be in the AOF first.
                     if let Some(server) = &mut self.server {
-                        server.secure_writes();
+                        server.flush_writes();
                     }
                     self.step(Input::Publish { kind, channel: &channel, message: &message });
                 }

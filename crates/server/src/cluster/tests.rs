@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Answer, Facts, Handle, Order};
-use ochre_config::{Config, Surroundings};
+use ochre_config::{Config, Environment};
 
 use super::driver::{Driver, Parts};
 use crate::process::clock::Clock;
 use crate::sockets::tls::Tls;
-use crate::testing::scratch_folder;
+use crate::testing::scratch_dir;
 
 /// A server without data that reports its instructions.
 struct Empty(Sender<String>);
@@ -70,15 +70,15 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-fn driver(folder: &std::path::Path, bus_port: u16) -> anyhow::Result<Driver> {
-    let surroundings = Surroundings { cores: 1, folder: folder.to_owned() };
+fn driver(dir: &std::path::Path, bus_port: u16) -> anyhow::Result<Driver> {
+    let surroundings = Environment { cores: 1, dir: dir.to_owned() };
     let mut settings = ochre_config::Settings::of(&Config::new(&surroundings));
     settings.bind = vec!["127.0.0.1".into()];
     settings.cluster.port = bus_port;
     settings.cluster.node_timeout_ms = 5000;
-    settings.cluster.config_file = folder.join("nodes.conf");
+    settings.cluster.config_file = dir.join("nodes.conf");
     Driver::new(Parts {
-        stands_still: Box::new(|| false),
+        is_suspended: Box::new(|| false),
         clock: Box::leak(Box::new(Clock::new())),
         tls: Box::leak(Box::new(Tls::default())),
         settings: Box::new(move || (1, settings.clone())),
@@ -88,10 +88,10 @@ fn driver(folder: &std::path::Path, bus_port: u16) -> anyhow::Result<Driver> {
 
 impl Node {
     fn start() -> Self {
-        let folder = scratch_folder("cluster");
+        let dir = scratch_dir("cluster");
         let bus_port = free_port();
-        let driver = driver(&folder, bus_port).unwrap();
-        assert!(super::file::NodesFile::open(&folder.join("nodes.conf")).is_err(), "it is locked");
+        let driver = driver(&dir, bus_port).unwrap();
+        assert!(super::file::NodesFile::open(&dir.join("nodes.conf")).is_err(), "it is locked");
         let (sender, received) = channel();
         let handle = driver.handle();
         driver.start(Box::new(Empty(sender))).unwrap();
@@ -159,7 +159,7 @@ impl Redis {
             command.arg(format!("--{name}")).arg(value.to_string());
         }
         command.args(["--cluster-enabled", "yes", "--save", "", "--bind", "127.0.0.1"]);
-        command.current_dir(scratch_folder("redis")).stdout(std::process::Stdio::null());
+        command.current_dir(scratch_dir("redis")).stdout(std::process::Stdio::null());
         let process = command.spawn().expect("apt-get install redis-server");
         let redis = Self { process, port };
         wait_until("redis-server answers", || redis.ask("PING").contains("PONG"));
@@ -215,8 +215,8 @@ fn a_node_joins_a_cluster_of_redis() {
 
 #[test]
 fn a_corrupt_nodes_conf_fails_startup() {
-    let folder = scratch_folder("cluster");
-    std::fs::write(folder.join("nodes.conf"), "x\n").unwrap();
-    let error = driver(&folder, free_port()).err().unwrap().to_string();
+    let dir = scratch_dir("cluster");
+    std::fs::write(dir.join("nodes.conf"), "x\n").unwrap();
+    let error = driver(&dir, free_port()).err().unwrap().to_string();
     assert!(error.ends_with("line 1 of the cluster config file: fewer than 8 fields"), "{error}");
 }

@@ -54,7 +54,7 @@ pub(super) struct Arrival {
     pub(super) guest: Option<Guest>,
 }
 
-/// The content of an [`Intake`].
+/// The content of an [`LoopInbox`].
 #[derive(Debug, Default)]
 struct Queue {
     arrivals: Vec<Arrival>,
@@ -64,14 +64,14 @@ struct Queue {
 /// An event loop's inbox of new sockets and of state returned by other threads, with its connection
 /// count.
 #[derive(Debug)]
-pub(crate) struct Intake {
+pub(crate) struct LoopInbox {
     queue: Mutex<Queue>,
     waker: LoopWaker,
     /// Owned plus queued connections: the acceptor's measure of load.
     load: AtomicU32,
 }
 
-impl Intake {
+impl LoopInbox {
     pub(crate) fn new(waker: LoopWaker) -> Self {
         Self { queue: Mutex::default(), waker, load: AtomicU32::new(0) }
     }
@@ -102,7 +102,7 @@ impl Intake {
 impl Shared {
     /// Passes a connection to the event loop that has the fewest.
     fn distribute(&self, arrival: Arrival) {
-        let least = self.intakes.iter().min_by_key(|intake| intake.load.load(Ordering::Relaxed));
+        let least = self.inboxes.iter().min_by_key(|intake| intake.load.load(Ordering::Relaxed));
         if let Some(intake) = least {
             intake.hand_over(arrival);
         }
@@ -120,8 +120,8 @@ impl Entrance for Shared {
 }
 
 impl EventLoop {
-    pub(super) fn own_intake(&self) -> &'static Intake {
-        &self.shared.intakes[usize::from(self.worker.index)]
+    pub(super) fn own_inbox(&self) -> &'static LoopInbox {
+        &self.shared.inboxes[usize::from(self.worker.index)]
     }
 
     /// Accepts up to one iteration's quota of connections from a listener.
@@ -160,8 +160,8 @@ impl EventLoop {
         }
     }
 
-    pub(super) fn take_intake(&mut self) {
-        let intake = self.own_intake();
+    pub(super) fn drain_inbox(&mut self) {
+        let intake = self.own_inbox();
         let Queue { arrivals, returned } = std::mem::take(&mut *intake.queue.lock());
         for returned in returned {
             self.take_back(returned);
@@ -184,7 +184,7 @@ impl EventLoop {
         let is_tls = socket.is_tls();
         let is_local = guest.as_ref().map_or_else(|| socket.is_local(), |guest| guest.is_local);
         if !is_tls && is_denied(settings, self.engine.acl.needs_no_password(), is_local) {
-            return self.turn_away(&mut socket, DENIED);
+            return self.reject(&mut socket, DENIED);
         }
 
         let (addr, laddr) = socket.addresses(&self.shared.unix_path);
@@ -198,7 +198,7 @@ impl EventLoop {
 
         let info = Arc::new(info);
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
-            return self.turn_away(&mut socket, TOO_MANY);
+            return self.reject(&mut socket, TOO_MANY);
         }
 
         let mut session = Session::new(info, false);
@@ -230,7 +230,7 @@ impl EventLoop {
     }
 
     /// Advances a pending TLS handshake. Returns true once commands can be read.
-    pub(super) fn shake_hands(&mut self, index: usize) -> bool {
+    pub(super) fn drive_handshake(&mut self, index: usize) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(until) = connection.handshake_until else { return true };
 
@@ -312,7 +312,7 @@ impl EventLoop {
         }
     }
 
-    fn turn_away(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {
+    fn reject(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {
         // The send buffer is empty, so one line fits; errors are ignored. A TLS client cannot
         // receive anything before its handshake.
         if !socket.is_tls() {
@@ -353,11 +353,11 @@ fn client_info(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ochre_config::{Config, Surroundings};
+    use ochre_config::{Config, Environment};
 
     #[test]
     fn protected_mode_is_for_servers_without_a_password() {
-        let surroundings = Surroundings { cores: 1, folder: "/".into() };
+        let surroundings = Environment { cores: 1, dir: "/".into() };
         let mut settings = Settings::of(&Config::new(&surroundings));
         assert!(is_denied(&settings, true, false) && !is_denied(&settings, true, true));
         assert!(!is_denied(&settings, false, false));

@@ -238,7 +238,7 @@ impl Connection {
             self.input.keep_slice(&bytes[consumed..], wanted);
             self.input.separate_large_argument(&mut self.parser);
         }
-        self.show_sizes();
+        self.publish_sizes();
     }
 
     /// Runs buffered commands after more input arrives or the client is unblocked.
@@ -254,7 +254,7 @@ impl Connection {
         resources.worker.work.large_argument = None;
         self.input.keep(bytes, consumed, wanted);
         self.input.separate_large_argument(&mut self.parser);
-        self.show_sizes();
+        self.publish_sizes();
     }
 
     /// Runs the complete commands in `bytes`. Returns the bytes consumed and the bytes that the
@@ -302,7 +302,7 @@ impl Connection {
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
                     // If the client has gone, the commands that it has sent still run.
-                    self.flush(&shared.aof.secure(engine, &worker.runtime.settings), traffic);
+                    self.flush(&shared.aof.flush(engine, &worker.runtime.settings), traffic);
                 }
                 if self.over_hard_limit(worker) {
                     return (at, done.wanted);
@@ -315,7 +315,7 @@ impl Connection {
         }
     }
 
-    fn show_sizes(&self) {
+    fn publish_sizes(&self) {
         let info = &self.session.info;
         info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         info.query_room.store(self.input.room() as u64, Ordering::Relaxed);
@@ -427,6 +427,6 @@ impl Connection {
     pub(crate) fn release_rooms(&mut self) {
         self.input.release();
         self.output.release();
-        self.show_sizes();
+        self.publish_sizes();
     }
 }

@@ -42,7 +42,7 @@ const RETRY_NS: u64 = 60_000_000_000;
 
 /// Interval between checks of resident memory. It doubles after each urgent defragmentation pass
 /// that has not helped.
-const LOOK_NS: u64 = 5_000_000;
+const POLL_INTERVAL_NS: u64 = 5_000_000;
 /// The share of the event loop's time that a pass takes while resident memory is above its bound.
 const URGENT_PERCENT: u64 = 80;
 /// Time that an event loop defragments without a break while writes outpace defragmentation.
@@ -60,9 +60,9 @@ pub(crate) struct Defragmenter {
     last_pass: Option<LastPass>,
     /// Time of the next step of a pass. It lies in the past while the pass has unused time.
     due_ns: u64,
-    /// Time of the next check of resident memory. `look_ns` is the interval between checks.
-    look_due_ns: u64,
-    look_ns: u64,
+    /// Time of the next check of resident memory. `poll_interval_ns` is the interval between checks.
+    poll_due_ns: u64,
+    poll_interval_ns: u64,
     /// Resident bytes when the last pass became urgent.
     urgent_from: usize,
     /// Resident memory has grown during an urgent pass.
@@ -116,8 +116,8 @@ impl Defragmenter {
             pass: None,
             last_pass: None,
             due_ns: 0,
-            look_due_ns: 0,
-            look_ns: LOOK_NS,
+            poll_due_ns: 0,
+            poll_interval_ns: POLL_INTERVAL_NS,
             urgent_from: 0,
             is_outrun: false,
         }
@@ -137,13 +137,13 @@ impl Defragmenter {
         }
 
         let settings = &runtime.settings.defrag;
-        if began_ns >= self.look_due_ns || (self.is_outrun && self.pass.is_none()) {
+        if began_ns >= self.poll_due_ns || (self.is_outrun && self.pass.is_none()) {
             let may_pass = settings.is_on && !engine.loading.is_on();
-            self.look(runtime.maxmemory, may_pass, began_ns);
-            self.look_due_ns = began_ns + self.look_ns;
+            self.poll(runtime.maxmemory, may_pass, began_ns);
+            self.poll_due_ns = began_ns + self.poll_interval_ns;
         }
         if !self.is_outrun {
-            return self.look_due_ns;
+            return self.poll_due_ns;
         }
 
         let end_ns = began_ns + BACK_PRESSURE_NS;
@@ -155,13 +155,13 @@ impl Defragmenter {
     }
 
     /// Measures resident memory, and switches urgent defragmentation on or off.
-    fn look(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
+    fn poll(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
         let Some(resident) = resident_above_bound(maxmemory) else {
             if let Some(pass) = &mut self.pass {
                 pass.is_urgent = false;
             }
             self.is_outrun = false;
-            self.look_ns = LOOK_NS;
+            self.poll_interval_ns = POLL_INTERVAL_NS;
             return;
         };
 
@@ -172,7 +172,7 @@ impl Defragmenter {
             // A pass goes on with the back-pressure unless the one before has stopped the growth.
             self.is_outrun &= has_grown;
             self.urgent_from = resident;
-            self.look_ns = (2 * self.look_ns).min(RETRY_NS);
+            self.poll_interval_ns = (2 * self.poll_interval_ns).min(RETRY_NS);
             if may_pass {
                 let new = Pass { began_ns: now_ns, ..Pass::default() };
                 self.pass.get_or_insert(new).is_urgent = true;
@@ -181,7 +181,7 @@ impl Defragmenter {
         }
 
         if has_grown {
-            self.look_ns = LOOK_NS;
+            self.poll_interval_ns = POLL_INTERVAL_NS;
         }
     }
 

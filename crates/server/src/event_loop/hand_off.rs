@@ -49,18 +49,18 @@ use crate::process::loop_time::LoopTime;
 /// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
 /// The watchdog's polling interval.
-const LOOK: Duration = Duration::from_millis(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// The watchdog's polling interval while a run is known to be slow.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// CPU nanoseconds since the first check that distinguish a slow command from a preempted thread.
 const WORK_NS: u64 = 500_000;
 /// Number of watchdog checks after which a command counts as slow even if it uses no CPU, as when
 /// blocked on a lock or the disk.
-const PATIENCE: u32 = 5;
+const TIMEOUT: u32 = 5;
 /// Consecutive checks without client commands before the watchdog sleeps.
 const QUIET: u32 = 25;
 /// Polling interval while DEBUG SLEEP suspends the server.
-const STANDSTILL: Duration = Duration::from_millis(1);
+const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An event loop's hand-off slot and the flags shared with the watchdog.
 #[derive(Default)]
@@ -137,7 +137,7 @@ impl ThreadPool {
     }
 
     /// Notifies the watchdog that an event loop's current command is slow.
-    pub(crate) fn hurry(&self, index: u16) {
+    pub(crate) fn request_hand_off(&self, index: u16) {
         if let Some(event_loop) = self.loops.get(usize::from(index)) {
             event_loop.is_long.store(true, Ordering::Relaxed);
             self.wake_watchdog();
@@ -147,7 +147,7 @@ impl ThreadPool {
     /// The number of the run for which an event loop is parked, if it is.
     #[cfg(test)]
     pub(super) fn parked_run(&self, index: usize) -> Option<u64> {
-        let (run, is_parked) = self.loops[index].slot.look();
+        let (run, is_parked) = self.loops[index].slot.status();
         is_parked.then_some(run)
     }
 
@@ -157,7 +157,7 @@ impl ThreadPool {
         for event_loop in &self.loops {
             // Order matters: a command that starts now either sees the flag or is seen here.
             event_loop.unwatched.store(true, Ordering::SeqCst);
-            let (_, is_parked) = event_loop.slot.look();
+            let (_, is_parked) = event_loop.slot.status();
             if is_parked {
                 return false;
             }
@@ -203,13 +203,13 @@ struct Seen {
     runs: u64,
     client_runs: u64,
     /// Number of repeated watchdog checks that found the same run of commands.
-    looks: u32,
+    polls: u32,
     /// The thread's CPU time at the first repeated check of the same run, in nanoseconds.
     used_ns: u64,
 }
 
 /// CPU time that a thread has used, in nanoseconds.
-fn processor_time(thread: i32) -> u64 {
+fn cpu_time(thread: i32) -> u64 {
     let text = crate::process::read_system_file(&format!("/proc/self/task/{thread}/schedstat"));
     text.ok().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
 }
@@ -289,7 +289,7 @@ impl EventLoop {
         // This thread was the last spare. Without a new one there would be no watchdog.
         if taken && others == 0 && may_grow {
             let seed = self.worker.work.rng.next_u64();
-            let worker = Worker::new(self.engine, 0, self.worker.bin.clone(), seed);
+            let worker = Worker::new(self.engine, 0, self.worker.lazy_free.clone(), seed);
             if let Err(error) = Self::spare(self.engine, self.shared, worker).start() {
                 crate::process::log::warning(&format!(
                     "Failed to start a spare thread: {error}. Slow commands may delay other \
@@ -313,39 +313,39 @@ impl EventLoop {
                 continue;
             }
 
-            let is_long = all.iter().any(|seen| seen.looks > 0);
-            thread::park_timeout(if is_long { LOOK_AGAIN } else { LOOK });
+            let is_long = all.iter().any(|seen| seen.polls > 0);
+            thread::park_timeout(if is_long { SLOW_POLL_INTERVAL } else { POLL_INTERVAL });
             quiet += 1;
 
             for (index, seen) in all.iter_mut().enumerate() {
                 let event_loop = &pool.loops[index];
-                let (runs, is_busy) = event_loop.slot.look();
+                let (runs, is_busy) = event_loop.slot.status();
                 let client_runs = event_loop.client_runs.load(Ordering::Relaxed);
                 let now = Seen { runs, client_runs, ..Seen::default() };
-                let says_long = event_loop.is_long.load(Ordering::Relaxed);
+                let is_declared_long = event_loop.is_long.load(Ordering::Relaxed);
                 if now.client_runs != seen.client_runs || is_busy {
                     quiet = 0;
                 }
 
-                let may_be_slow = is_busy && (says_long || now.runs == seen.runs);
+                let may_be_slow = is_busy && (is_declared_long || now.runs == seen.runs);
                 if !may_be_slow {
                     *seen = now;
                     continue;
                 }
 
-                let used_ns = if says_long {
+                let used_ns = if is_declared_long {
                     0
                 } else {
-                    processor_time(event_loop.thread.load(Ordering::Relaxed))
+                    cpu_time(event_loop.thread.load(Ordering::Relaxed))
                 };
-                if seen.looks == 0 {
+                if seen.polls == 0 {
                     seen.used_ns = used_ns;
                 }
-                seen.looks += 1;
+                seen.polls += 1;
 
                 // A thread that has used no CPU may only be preempted, so it gets more time.
                 let works = used_ns.saturating_sub(seen.used_ns) >= WORK_NS;
-                let is_long = says_long || works || seen.looks >= PATIENCE;
+                let is_long = is_declared_long || works || seen.polls >= TIMEOUT;
                 if is_long
                     && !self.engine.primary_link.is_halted()
                     && self.take_over(index, now.runs)
@@ -454,7 +454,7 @@ impl EventLoop {
         self.worker.flush_counts(self.engine);
         self.count_traffic();
         returned.own_keys = std::mem::take(&mut self.worker.own_keys);
-        self.own_intake().give_back(returned);
+        self.own_inbox().give_back(returned);
     }
 
     /// Reintegrates the state that the previous owner held at the takeover.
@@ -496,7 +496,7 @@ impl EventLoop {
     #[cold]
     pub(super) fn stand_still(&self) {
         while self.engine.primary_link.is_halted() && !self.engine.is_stopping() {
-            thread::sleep(STANDSTILL);
+            thread::sleep(SUSPENDED_POLL_INTERVAL);
         }
     }
 }

@@ -27,7 +27,7 @@ use super::{EventLoop, shown};
 /// Growth of an event loop's client memory, in bytes, that triggers an immediate check.
 const GROWTH: i64 = 64 << 10;
 /// Interval between regular client memory checks, in milliseconds.
-const LOOK_MS: i64 = 100;
+const POLL_INTERVAL_MS: i64 = 100;
 /// Idle seconds before a client's spare buffers are freed. Redis and Valkey use 2 to 5 seconds.
 const IDLE_S: i64 = 5;
 
@@ -36,8 +36,8 @@ const IDLE_S: i64 = 5;
 pub(super) struct MemoryWatch {
     sum: i64,
     /// The total at the last check, or its minimum since.
-    looked_at: i64,
-    looked_ms: i64,
+    checked_total: i64,
+    checked_ms: i64,
 }
 
 impl MemoryWatch {
@@ -121,13 +121,13 @@ impl EventLoop {
         sums[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
         let Some(limit) = self.worker.runtime.client_memory_max else { return };
         let now = self.worker.now.steady_ms;
-        self.io.memory.looked_at = self.io.memory.looked_at.min(sum);
-        let grown = sum - self.io.memory.looked_at > GROWTH;
-        if !grown && now - self.io.memory.looked_ms < LOOK_MS {
+        self.io.memory.checked_total = self.io.memory.checked_total.min(sum);
+        let grown = sum - self.io.memory.checked_total > GROWTH;
+        if !grown && now - self.io.memory.checked_ms < POLL_INTERVAL_MS {
             return;
         }
-        self.io.memory.looked_at = sum;
-        self.io.memory.looked_ms = now;
+        self.io.memory.checked_total = sum;
+        self.io.memory.checked_ms = now;
         let all: i64 = sums.iter().map(|sum| sum.load(Ordering::Relaxed)).sum();
         if all > limit {
             self.evict_clients(all, limit);
@@ -196,7 +196,7 @@ impl EventLoop {
                     self.close(index);
                     continue;
                 }
-                moves::say(connection.output.buffer(), &["ACK"]);
+                moves::push_syncslots(connection.output.buffer(), &["ACK"]);
                 self.note_output(index);
             }
 

@@ -102,7 +102,7 @@ impl Maintenance {
     }
 
     /// Runs the next step as soon as the time budget allows.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn run_soon(&mut self) {
         self.more = true;
     }
 
@@ -117,7 +117,7 @@ impl Maintenance {
 
     /// Whether a maintenance step is due.
     pub(crate) fn is_due(&self, worker: &Worker, clock: &Clock) -> bool {
-        self.is_look_due(worker, clock)
+        self.is_step_due(worker, clock)
             || self.defrag_wait_ns(clock) == Some(0)
             || self.is_resident_due(worker, clock)
     }
@@ -126,7 +126,7 @@ impl Maintenance {
         worker.runtime.maxmemory > 0 && clock.ticks_ns() >= self.resident_due_ns
     }
 
-    fn is_look_due(&self, worker: &Worker, clock: &Clock) -> bool {
+    fn is_step_due(&self, worker: &Worker, clock: &Clock) -> bool {
         let now_ns = clock.ticks_ns();
         if self.more {
             self.earned_ns(worker, now_ns) >= STEP_NS
@@ -159,18 +159,18 @@ impl Maintenance {
         if engine.loading.is_on() {
             self.more = false;
         }
-        if engine.loading.is_on() || !self.is_look_due(worker, clock) {
+        if engine.loading.is_on() || !self.is_step_due(worker, clock) {
             return;
         }
         let now_ns = clock.ticks_ns();
         let earned = self.earned_ns(worker, now_ns);
         self.last_ns = now_ns;
-        self.look(engine, worker, clock, now_ns);
+        self.poll(engine, worker, clock, now_ns);
         self.credit_ns = earned.saturating_sub(clock.ticks_ns() - now_ns);
     }
 
     /// Runs one step of each maintenance task.
-    fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
+    fn poll(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         self.more = false;
 
@@ -185,7 +185,7 @@ impl Maintenance {
         if self.owner == 0 && is_tick {
             let used = ochre_base::memory::used() as u64;
             let resident = resident() as u64;
-            self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
+            self.huge_pages.poll(worker.runtime.settings.huge_pages, used, resident);
         }
 
         // A replica leaves expiry to its primary, and the log must not grow during a failover.

@@ -66,7 +66,7 @@ use crate::process::instance;
 use crate::process::oom_score::OomScore;
 use crate::sockets::listening::{FIRST_TOKEN, Listening};
 
-pub(crate) use self::accept::Intake;
+pub(crate) use self::accept::LoopInbox;
 pub(crate) use self::hand_off::ThreadPool;
 pub(crate) use self::hand_off::ThreadResources;
 
@@ -96,7 +96,7 @@ pub(crate) struct Shared {
     /// The process' score for the kernel's out-of-memory killer.
     pub(crate) oom_score: OomScore,
     /// One intake queue per event loop.
-    pub(crate) intakes: Vec<Intake>,
+    pub(crate) inboxes: Vec<LoopInbox>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
     /// Path of the Unix socket, reported as the address of its clients.
@@ -261,7 +261,7 @@ impl EventLoop {
         worker: Box<Worker>,
     ) -> Self {
         let maintenance =
-            Maintenance::new(usize::from(worker.index), shared.intakes.len(), &shared.defrag);
+            Maintenance::new(usize::from(worker.index), shared.inboxes.len(), &shared.defrag);
         let mut event_loop = Self::spare(engine, shared, worker);
         event_loop.io.maintenance = Some(Box::new(maintenance));
         event_loop.io.poll = Some(poll);
@@ -330,7 +330,7 @@ impl EventLoop {
             EventLoop::take_messages,
             EventLoop::handle,
             EventLoop::accept_rest,
-            EventLoop::take_intake,
+            EventLoop::drain_inbox,
             EventLoop::take_messages,
             EventLoop::update_waiting,
             EventLoop::run_timers,
@@ -347,7 +347,7 @@ impl EventLoop {
             }
         }
 
-        self.pass_on(events.is_empty(), began);
+        self.propagate(events.is_empty(), began);
         self.worker.flush_counts(self.engine);
         let primary_link = &self.engine.primary_link;
         self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
@@ -373,13 +373,13 @@ impl EventLoop {
 
     /// Serves the connections that are ready.
     fn handle(&mut self) {
-        let mut looked_at = 0;
+        let mut examined = 0;
         // After a takeover this thread has an empty `Io`, which ends the loop.
         while !self.io.ready.is_empty() {
-            if looked_at == 0 {
-                looked_at = self.read_ahead();
+            if examined == 0 {
+                examined = self.read_ahead();
             }
-            looked_at -= 1;
+            examined -= 1;
 
             let Some(ready) = self.io.ready.pop_front() else { break };
             let index = ready.token;
@@ -445,8 +445,8 @@ impl EventLoop {
         &self.engine.mailboxes()[usize::from(self.worker.index)]
     }
 
-    fn secure_log(&self) -> FlushAttempted {
-        self.shared.aof.secure(self.engine, &self.worker.runtime.settings)
+    fn flush_aof(&self) -> FlushAttempted {
+        self.shared.aof.flush(self.engine, &self.worker.runtime.settings)
     }
 
     fn begin_iteration(&mut self) {
@@ -462,7 +462,7 @@ impl EventLoop {
         // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
-            self.release_output(&self.secure_log());
+            self.release_output(&self.flush_aof());
             let mut pending = false;
             for index in self.io.connections.indices() {
                 self.flush(index);
@@ -495,13 +495,13 @@ impl EventLoop {
             ms = ms.min((at - now).max(0) as u64);
         }
         if !self.io.paused.is_empty() {
-            ms = ms.min(self.engine.pause_look_ms(now));
+            ms = ms.min(self.engine.pause_poll_ms(now));
         }
         Duration::from_millis(ms)
     }
 
     fn readable(&mut self, index: usize) {
-        if self.shake_hands(index) {
+        if self.drive_handshake(index) {
             self.with_connection(index, Connection::on_readable);
         }
     }
@@ -576,10 +576,10 @@ impl EventLoop {
 
     /// Flushes a connection mid-iteration.
     fn flush(&mut self, index: usize) {
-        self.flush_secured(index, &self.secure_log());
+        self.flush_durable_output(index, &self.flush_aof());
     }
 
-    fn flush_secured(&mut self, index: usize, flushed: &FlushAttempted) {
+    fn flush_durable_output(&mut self, index: usize, flushed: &FlushAttempted) {
         let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
         let next = connection.flush(flushed, &mut self.traffic);
@@ -597,12 +597,12 @@ impl EventLoop {
     fn flush_all(&mut self) {
         let mut dirty = std::mem::take(&mut self.io.dirty);
         // One write of the AOF covers the replies of all connections.
-        let flushed = self.secure_log();
+        let flushed = self.flush_aof();
         if !self.io.held.is_empty() {
             self.release_output(&flushed);
         }
         for index in dirty.drain(..) {
-            self.flush_secured(index, &flushed);
+            self.flush_durable_output(index, &flushed);
         }
         self.io.dirty = dirty;
     }
@@ -616,7 +616,7 @@ impl EventLoop {
             self.io.timers.remove(&(at, session.id()));
         }
         delivery::disconnect(self.engine, session, self.worker.now.steady_ms / 1000);
-        self.own_intake().left();
+        self.own_inbox().left();
     }
 
     fn receive(&mut self, message: Message) {

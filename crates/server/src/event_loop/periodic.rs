@@ -24,7 +24,7 @@ impl EventLoop {
             self.io.inspected_ms = now_ms;
             self.shared.pool.time.charge();
             self.inspect_clients();
-            self.tend_replicas();
+            self.check_replicas();
             if self.worker.index == 0 {
                 self.engine.measure(self.worker.now.mono_us);
                 recording::record(self.engine, self.worker.now);
@@ -93,7 +93,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     if !loading {
         keep_aof(engine, shared, worker);
     }
-    holds::tend(engine, &shared.aof);
+    holds::remove_expired(engine, &shared.aof);
     replicas::keep_log(engine, shared, worker);
     if !loading && let Some(claim) = save::when_due(engine, now_ms / 1000) {
         // The snapshot's thread takes the cut, which may wait for a slow command. A failure is

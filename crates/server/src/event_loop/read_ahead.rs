@@ -22,7 +22,7 @@ impl EventLoop {
 
         let io = &mut *self.io;
         let next = io.ready.iter().take(AHEAD);
-        let looked_at = next.len();
+        let examined = next.len();
         let mut hashes = Vec::with_capacity(AHEAD);
         let mut args = std::mem::take(&mut self.args);
         let mut db = None;
@@ -44,6 +44,6 @@ impl EventLoop {
         }
 
         self.args = args;
-        looked_at
+        examined
     }
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use ochre_config::special::CLASS_REPLICA;
 use ochre_engine::actions::{history, replication, restart};
 use ochre_engine::engine::Engine;
-use ochre_engine::session::{ReplicaState, Supply};
+use ochre_engine::session::{FeedSource, ReplicaState};
 use ochre_engine::state::mailbox::{Form, Snapshot};
 use ochre_engine::state::replicas::Replica;
 use ochre_engine::state::slot_migration::Side;
@@ -59,9 +59,10 @@ impl EventLoop {
 
         let out = output.buffer();
         if snapshot.announces {
-            let relation = session.replica_says.relation.map(|it| format!(" {}", it.name()));
+            let relation = session.replconf_options.relation.map(|it| format!(" {}", it.name()));
             let relation = relation.unwrap_or_default();
-            let grant = session.replica_says.grant.map(|it| format!(" {it}")).unwrap_or_default();
+            let grant =
+                session.replconf_options.grant.map(|it| format!(" {it}")).unwrap_or_default();
             let line = format!(
                 "+FULLRESYNC {} {}{relation}{grant}\r\n",
                 snapshot.history, snapshot.offset
@@ -70,20 +71,20 @@ impl EventLoop {
         }
 
         // Only Ochre's replicas send a lineage, and only they find the definitions in the snapshot.
-        if session.replica_says.lineage.is_none() && !session.replica_says.rdb_only {
+        if session.replconf_options.lineage.is_none() && !session.replconf_options.rdb_only {
             self.engine.services.repeat_definitions();
         }
 
         state.took_ms = self.worker.now.steady_ms;
-        state.supply = match snapshot.form {
+        state.feed_source = match snapshot.form {
             Form::File { file, bytes } => {
                 out.extend_from_slice(format!("${bytes}\r\n").as_bytes());
                 state.replica.in_bulk.store(true, Ordering::Relaxed);
-                Supply::File(file)
+                FeedSource::File(file)
             }
             Form::Stream { reader, mark } => {
                 out.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
-                Supply::Stream(reader)
+                FeedSource::Stream(reader)
             }
         };
     }
@@ -91,7 +92,7 @@ impl EventLoop {
     /// Propagates new log data to the replicas of all event loops. A busy loop batches first,
     /// because a socket write costs as much as several commands. An idle loop (`quiet`) sends
     /// immediately.
-    pub(super) fn pass_on(&mut self, quiet: bool, now_ns: u64) {
+    pub(super) fn propagate(&mut self, quiet: bool, now_ns: u64) {
         self.io.gathering = !quiet && !self.io.feeding && self.may_gather(now_ns);
         if !self.io.gathering {
             self.io.feeding = self.feed_replicas();
@@ -168,7 +169,7 @@ impl EventLoop {
             self.engine.replicas.bytes_out.fetch_add(filled as u64, Ordering::Relaxed);
 
             if filled == 0 && output.is_empty() {
-                let is_served = state.rdb_only && matches!(state.supply, Supply::Log);
+                let is_served = state.rdb_only && matches!(state.feed_source, FeedSource::Log);
                 if is_served {
                     log::notice(&format!("RDB transfer to {} is complete", name(&state.replica)));
                     self.close(index);
@@ -185,10 +186,12 @@ impl EventLoop {
     fn cut_off_when_behind(&mut self, index: usize, limit: u64) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(state) = &connection.session.replica else { return false };
-        let waits = match state.supply {
-            Supply::Nothing => false,
-            Supply::Log => connection.stuck,
-            Supply::File(_) | Supply::Stream(_) | Supply::Acknowledgement { .. } => true,
+        let waits = match state.feed_source {
+            FeedSource::Nothing => false,
+            FeedSource::Log => connection.stuck,
+            FeedSource::File(_) | FeedSource::Stream(_) | FeedSource::Acknowledgement { .. } => {
+                true
+            }
         };
         let behind = self.engine.log.end().saturating_sub(state.offset);
         if limit == 0 || !waits || behind <= limit {
@@ -219,7 +222,7 @@ impl EventLoop {
 
     /// Once a second: disconnects replicas silent for `repl-timeout`, and sends keepalives to those
     /// awaiting a snapshot.
-    pub(super) fn tend_replicas(&mut self) {
+    pub(super) fn check_replicas(&mut self) {
         let now_ms = self.worker.now.steady_ms;
         let timeout_ms = self.worker.runtime.settings.repl_timeout_ms;
         for client in self.io.replicas.clone() {
@@ -231,7 +234,7 @@ impl EventLoop {
             let replica = &state.replica;
             let silent_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
             let online = replica.online.load(Ordering::Relaxed);
-            let streams = matches!(state.supply, Supply::Stream(_));
+            let streams = matches!(state.feed_source, FeedSource::Stream(_));
 
             if online && replica.acknowledges && silent_ms > timeout_ms {
                 log::warning(&format!(
@@ -246,7 +249,7 @@ impl EventLoop {
                     name(replica)
                 ));
                 self.close(index);
-            } else if matches!(state.supply, Supply::Nothing) && output.is_empty() {
+            } else if matches!(state.feed_source, FeedSource::Nothing) && output.is_empty() {
                 output.buffer().push(b'\n');
                 self.flush(index);
             }
@@ -307,13 +310,13 @@ fn fill(
     out: &mut Vec<u8>,
 ) -> Result<usize, ()> {
     let before = out.len();
-    match &mut state.supply {
-        Supply::Nothing => {}
-        Supply::File(file) => {
+    match &mut state.feed_source {
+        FeedSource::Nothing => {}
+        FeedSource::File(file) => {
             file.by_ref().take(room as u64).read_to_end(out).map_err(drop)?;
             if out.len() == before && room > 0 {
-                state.supply = Supply::Log;
-                show_online(&state.replica, now_ms);
+                state.feed_source = FeedSource::Log;
+                mark_online(&state.replica, now_ms);
                 log::notice(&format!(
                     "Synchronization with replica {} succeeded",
                     name(&state.replica)
@@ -321,7 +324,7 @@ fn fill(
                 return fill(engine, state, room, now_ms, out);
             }
         }
-        Supply::Stream(reader) => match reader.take(room, out) {
+        FeedSource::Stream(reader) => match reader.take(room, out) {
             Taken::Bytes(_) => {}
             Taken::Failed => {
                 log::warning(&format!(
@@ -332,17 +335,17 @@ fn fill(
             }
             Taken::Over => end_stream(state, now_ms),
         },
-        Supply::Acknowledgement { came: false } => {}
-        Supply::Acknowledgement { came: true } => {
-            state.supply = Supply::Log;
+        FeedSource::Acknowledgement { came: false } => {}
+        FeedSource::Acknowledgement { came: true } => {
+            state.feed_source = FeedSource::Log;
             log::notice(&format!(
                 "Synchronization with replica {} succeeded",
                 name(&state.replica)
             ));
             return fill(engine, state, room, now_ms, out);
         }
-        Supply::Log if state.rdb_only => {}
-        Supply::Log => {
+        FeedSource::Log if state.rdb_only => {}
+        FeedSource::Log => {
             state.offset = engine.log.read(state.offset, room, out).map_err(drop)?;
             engine.log.pin(state.replica.client, state.offset);
         }
@@ -356,7 +359,7 @@ fn fill(
 }
 
 /// Marks a replica as online, although it still has to load the RDB.
-fn show_online(replica: &Replica, now_ms: i64) {
+fn mark_online(replica: &Replica, now_ms: i64) {
     replica.acknowledged_ms.store(now_ms, Ordering::Relaxed);
     replica.in_bulk.store(false, Ordering::Relaxed);
     replica.online.store(true, Ordering::Relaxed);
@@ -364,12 +367,12 @@ fn show_online(replica: &Replica, now_ms: i64) {
 
 /// Finishes a diskless transfer once the whole RDB is in the replica's output.
 fn end_stream(state: &mut ReplicaState, now_ms: i64) {
-    show_online(&state.replica, now_ms);
+    mark_online(&state.replica, now_ms);
     if state.rdb_only {
-        state.supply = Supply::Log;
+        state.feed_source = FeedSource::Log;
         return;
     }
-    state.supply = Supply::Acknowledgement { came: false };
+    state.feed_source = FeedSource::Acknowledgement { came: false };
     log::notice(&format!(
         "Streamed RDB transfer with replica {} succeeded (socket). Waiting for REPLCONF ACK from \
          replica to enable streaming",

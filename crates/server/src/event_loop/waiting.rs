@@ -20,7 +20,10 @@ const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
 /// Runs a client's buffered commands unless it still waits.
-fn go_on(connection: &mut Connection, resources: &mut ThreadResources<'_>) -> io::Result<Next> {
+fn run_buffered(
+    connection: &mut Connection,
+    resources: &mut ThreadResources<'_>,
+) -> io::Result<Next> {
     if !connection.session.is_waiting() && !connection.session.close_after_reply {
         connection.run_pending(resources);
     }
@@ -39,7 +42,7 @@ impl EventLoop {
             let engine = resources.engine;
             let worker = &mut *resources.worker;
             delivery::unblock(&mut Context { engine, worker, session, out, held: None }, result);
-            go_on(connection, resources)
+            run_buffered(connection, resources)
         });
     }
 
@@ -60,7 +63,7 @@ impl EventLoop {
         }
         self.with_connection(index, |connection, resources| {
             delivery::resume(resources.engine, &mut connection.session);
-            go_on(connection, resources)
+            run_buffered(connection, resources)
         });
     }
 
@@ -107,7 +110,7 @@ impl EventLoop {
         }
         // The keys of lost slots must go without delay.
         if let Some(maintenance) = &mut self.io.maintenance {
-            maintenance.hurry();
+            maintenance.run_soon();
         }
         // Paused commands may need a redirect now.
         self.resume_paused();

@@ -16,7 +16,7 @@ use ochre_cluster::View;
 use ochre_command::ReplyError;
 use ochre_engine::cluster::export::Exporter;
 use ochre_engine::cluster::group;
-use ochre_engine::cluster::moves::{lost_partner, say};
+use ochre_engine::cluster::moves::{lost_partner, push_syncslots};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
 use ochre_engine::state::slot_migration::{CANCELLED, Move, Parties, State};
@@ -211,7 +211,7 @@ impl Export {
         // After a grant the target may own the slots already.
         if self.job.state() != State::Granted {
             let mut out = Vec::new();
-            say(&mut out, &["CAPA", "FAILED", &error.to_string()]);
+            push_syncslots(&mut out, &["CAPA", "FAILED", &error.to_string()]);
             // The end of the connection tells the target, too.
             drop(self.target.send(&out, MONITOR_INTERVAL));
         }
@@ -240,8 +240,8 @@ impl Export {
         words.extend(own_text.iter().flat_map(|text| ["GROUP", text]));
 
         let mut out = Vec::new();
-        say(&mut out, &words);
-        let reply = self.target.ask(&out, self.patience())?;
+        push_syncslots(&mut out, &words);
+        let reply = self.target.ask(&out, self.timeout())?;
         let partner = reply.bytes().and_then(|text| Party::parse(str::from_utf8(text).ok()?));
         if let Some((own, partner)) = own.zip(partner) {
             job.parties.get_or_init(|| Parties { own, partner });
@@ -265,12 +265,12 @@ impl Export {
             return Ok(());
         }
         self.job.count_sent(0, bytes.len());
-        Ok(self.target.send(bytes, self.patience())?)
+        Ok(self.target.send(bytes, self.timeout())?)
     }
 
     fn send_control(&mut self, word: &str) -> Result<(), ExportError> {
         let mut out = Vec::new();
-        say(&mut out, &[word]);
+        push_syncslots(&mut out, &[word]);
         self.last_sent_ms = self.now_ms();
         self.send(&out)
     }
@@ -280,7 +280,7 @@ impl Export {
     }
 
     /// Timeout for sending to the target or awaiting its reply.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms().unsigned_abs())
     }
 
@@ -450,8 +450,8 @@ impl Export {
 
     /// Completes the migration while writes to the slots are paused.
     fn hand_over(&mut self) -> Result<(), ExportError> {
-        let patience_ms = 2 * self.engine.settings().cluster.manual_failover_timeout_ms;
-        let until_ms = self.now_ms() + patience_ms;
+        let timeout_ms = 2 * self.engine.settings().cluster.manual_failover_timeout_ms;
+        let until_ms = self.now_ms() + timeout_ms;
 
         self.send_changes()?;
         self.set(State::Paused);
@@ -476,15 +476,15 @@ impl Export {
         }
         self.send_control("FAILOVER-GRANTED")?;
 
-        self.await_claim(patience_ms)
+        self.await_claim(timeout_ms)
     }
 
     /// Waits until the cluster bus shows the target as the owner of all the slots.
-    fn await_claim(&mut self, patience_ms: i64) -> Result<(), ExportError> {
+    fn await_claim(&mut self, timeout_ms: i64) -> Result<(), ExportError> {
         // The target accepts a grant for up to two seconds, however short the time-out is.
         // A group need not outwait it, because it can ask for the outcome.
         let is_group = self.job.parties.get().is_some();
-        let until_ms = self.now_ms() + if is_group { 2000 } else { patience_ms.max(2000) };
+        let until_ms = self.now_ms() + if is_group { 2000 } else { timeout_ms.max(2000) };
         while self.now_ms() <= until_ms {
             let view = self.view()?;
             let target = self.job.target;

@@ -35,7 +35,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// The time between two polls while a primary has no lease.
 const SHORT_TICK: Duration = Duration::from_millis(20);
 /// The wait for a peer. A vote may need an fsync.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the mode is configured, and whether the thread `group` runs.
 #[derive(Debug, Default)]
@@ -197,7 +197,7 @@ impl Driver {
         let version = link.version();
         let Some(leader) = group::with(self.engine, Machine::take_new_leader) else { return };
         let Some(primary) = link.primary() else { return };
-        link.hurry();
+        link.retry_now();
         let leader = Primary { host: leader.host, port: leader.port };
         let may_turn = self.engine.group.has_group_data() && !self.engine.cluster.is_on();
         if may_turn && !is_same_server(&primary, &leader) {
@@ -267,7 +267,7 @@ impl PeerLink {
             None => {
                 let uses_tls = engine.settings().tls.replication;
                 let tls = uses_tls.then_some(&self.services.listening.tls);
-                NodeClient::dial(engine, tls, &self.address.host, self.address.port, PATIENCE)?
+                NodeClient::dial(engine, tls, &self.address.host, self.address.port, TIMEOUT)?
             }
         };
 
@@ -280,7 +280,7 @@ impl PeerLink {
 
         let mut command = Vec::new();
         push_command(&mut command, &["REPLCONF", request.option(), &request.to_string()]);
-        let reply = client.ask(&command, PATIENCE)?;
+        let reply = client.ask(&command, TIMEOUT)?;
         let response = reply.bytes().and_then(|text| Response::parse(str::from_utf8(text).ok()?));
         let response =
             response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;

@@ -250,17 +250,17 @@ fn wrap_in_tls(
     tls: Option<&Tls>,
     host: &str,
     tcp: Socket,
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Stream> {
     let Some(tls) = tls else { return Stream::new(tcp, None) };
     let connector = tls.connector(host)?;
-    tcp.set_write_timeout(Some(patience))?;
-    tcp.set_read_timeout(Some(patience))?;
+    tcp.set_write_timeout(Some(timeout))?;
+    tcp.set_read_timeout(Some(timeout))?;
     let mut stream = Stream::new(tcp, Some(&connector))?;
     let began_ns = engine.host.ticks_ns();
-    stream.shake_hands(|| {
+    stream.drive_handshake(|| {
         let waited = Duration::from_nanos(engine.host.ticks_ns().saturating_sub(began_ns));
-        if waited >= patience { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
+        if waited >= timeout { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
     })?;
     Ok(stream)
 }
@@ -271,17 +271,17 @@ pub(super) fn dial(
     tls: Option<&Tls>,
     host: &str,
     port: u16,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Stream, DialError> {
     let runtime = engine.runtime();
     let source = runtime.settings.bind_source.as_deref();
     let mut failure = DialError::NoAddress;
     for address in resolve(host, port).map_err(DialError::Resolve)? {
-        match Socket::connect(address, source, patience) {
+        match Socket::connect(address, source, timeout) {
             Ok(tcp) => {
                 // A failure only slows down small migrations.
                 drop(tcp.set_nodelay(true));
-                return wrap_in_tls(engine, tls, host, tcp, patience).map_err(DialError::Tls);
+                return wrap_in_tls(engine, tls, host, tcp, timeout).map_err(DialError::Tls);
             }
             Err(error) => failure = DialError::Connect(error),
         }

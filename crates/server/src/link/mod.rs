@@ -60,7 +60,9 @@ impl Services {
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     safety_copy::report_existing(engine);
     group::configure(engine, services, &engine.settings());
-    let (bin, queue) = LazyFree::with_thread();
+    let (lazy_free, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
-    instance::spawn("replica-link", move || replica::LinkThread::new(engine, services, bin).run())
+    instance::spawn("replica-link", move || {
+        replica::LinkThread::new(engine, services, lazy_free).run()
+    })
 }

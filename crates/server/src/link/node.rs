@@ -17,7 +17,7 @@ use crate::process::reason;
 use crate::sockets::tls::Tls;
 
 /// Timeout for reaching the node.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Read timeout, after which control returns to the caller.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -65,7 +65,7 @@ pub(crate) fn ask(
     let mut request = Vec::new();
     push_command(&mut request, command);
     let mut client = NodeClient::connect(engine, tls, node)?;
-    Ok(client.ask(&request, PATIENCE)?)
+    Ok(client.ask(&request, TIMEOUT)?)
 }
 
 /// A blocking client of another cluster node.
@@ -86,7 +86,7 @@ impl NodeClient {
         let settings = engine.settings().clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
-        Self::dial(engine, has_tls.then_some(tls), &node.ip, port, PATIENCE)
+        Self::dial(engine, has_tls.then_some(tls), &node.ip, port, TIMEOUT)
     }
 
     /// Connects to an address, and authenticates with the replication credentials.
@@ -95,10 +95,10 @@ impl NodeClient {
         tls: Option<&Tls>,
         host: &str,
         port: u16,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, NodeError> {
         let settings = &engine.settings();
-        let stream = dial(engine, tls, host, port, patience).map_err(NodeError::Dial)?;
+        let stream = dial(engine, tls, host, port, timeout).map_err(NodeError::Dial)?;
         let mut client = Self { client: Client::new(stream) };
         let user = &settings.replica.user;
         let password = &settings.replica.password;
@@ -106,15 +106,15 @@ impl NodeClient {
             let user = if user.is_empty() { &b"default"[..] } else { user };
             let mut login = Vec::new();
             push_command(&mut login, &[&b"AUTH"[..], user, password]);
-            client.ask(&login, patience).map_err(|error| NodeError::Login(Box::new(error)))?;
+            client.ask(&login, timeout).map_err(|error| NodeError::Login(Box::new(error)))?;
         }
         Ok(client)
     }
 
-    /// Sends bytes, waiting up to `patience` for a busy node.
-    pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), NodeError> {
+    /// Sends bytes, waiting up to `timeout` for a busy node.
+    pub(super) fn send(&mut self, bytes: &[u8], timeout: Duration) -> Result<(), NodeError> {
         let socket = self.client.stream().socket();
-        socket.set_write_timeout(Some(patience)).map_err(NodeError::Socket)?;
+        socket.set_write_timeout(Some(timeout)).map_err(NodeError::Socket)?;
         self.client.send(bytes).map_err(NodeError::Lost)
     }
 
@@ -128,9 +128,9 @@ impl NodeClient {
     }
 
     /// Sends a command and waits for its reply. An error reply is returned as `Err`.
-    pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, NodeError> {
-        self.send(command, patience)?;
-        for _ in 0..patience.as_millis() / POLL_INTERVAL.as_millis() {
+    pub(super) fn ask(&mut self, command: &[u8], timeout: Duration) -> Result<Value, NodeError> {
+        self.send(command, timeout)?;
+        for _ in 0..timeout.as_millis() / POLL_INTERVAL.as_millis() {
             let Some(value) = self.receive(POLL_INTERVAL)? else { continue };
             if let Some(text) = value.error() {
                 return Err(NodeError::Refused(ReplyError::new(String::from_utf8_lossy(text))));

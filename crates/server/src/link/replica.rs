@@ -3,7 +3,7 @@
 //! The thread waits for a primary ([`ochre_engine::state::primary_link`]) and for all event loops
 //! to adopt the replica role. It then connects, runs the handshake ([`ochre_replication::link`]),
 //! receives a snapshot ([`super::transfer`]) and applies the stream. It reconnects until the
-//! primary changes. Reads block for at most [`PATIENCE`], so timers and requests are checked
+//! primary changes. Reads block for at most [`TIMEOUT`], so timers and requests are checked
 //! several times a second.
 //!
 //! **Keeping up.** One read takes up to [`READ_SIZE`] bytes; all complete commands in it run as one
@@ -56,7 +56,7 @@ use crate::persist::load::RdbError;
 use crate::process::{log, reason};
 
 /// Read timeout, after which timers and requests are checked.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connect timeout in a group. A new leader cannot serve until this thread is free to turn to it.
@@ -74,7 +74,7 @@ const INPUT_CAPACITY: usize = 1 << 20;
 pub(super) struct LinkContext {
     pub(super) engine: &'static Engine,
     pub(super) services: Services,
-    pub(super) bin: LazyFree,
+    pub(super) lazy_free: LazyFree,
 }
 
 /// The reason that the link to the primary has ended.
@@ -147,9 +147,9 @@ pub(super) struct LinkThread {
 }
 
 impl LinkThread {
-    pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
+    pub(super) fn new(engine: &'static Engine, services: Services, lazy_free: LazyFree) -> Self {
         Self {
-            context: LinkContext { engine, services, bin },
+            context: LinkContext { engine, services, lazy_free },
             version: 0,
             resumable: None,
             follower: Follower::new(false),
@@ -163,8 +163,8 @@ impl LinkThread {
         let engine = self.context.engine;
         let mut pause = RETRY;
         while !engine.is_stopping() {
-            let patience = std::mem::replace(&mut pause, RETRY);
-            let (primary, version) = engine.primary_link.await_change(self.version, patience);
+            let timeout = std::mem::replace(&mut pause, RETRY);
+            let (primary, version) = engine.primary_link.await_change(self.version, timeout);
             let Some(primary) = primary else {
                 self.version = version;
                 continue;
@@ -219,7 +219,7 @@ impl LinkThread {
             LinkError::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
             // The target has taken over, and is still a candidate.
             LinkError::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
-            LinkError::NewId => engine.primary_link.hurry(),
+            LinkError::NewId => engine.primary_link.retry_now(),
             LinkError::Failed(Failure::Refused(why)) => {
                 failover::refused(engine, self.version, why)
             }
@@ -422,7 +422,7 @@ impl LinkThread {
 
         // The callback runs whenever a read times out, and may end the handshake.
         let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
-        let handshake = stream.shake_hands(|| {
+        let handshake = stream.drive_handshake(|| {
             let is_stopping = engine.is_stopping();
             if is_stopping || engine.primary_link.version() != self.version {
                 return Err(LinkError::Obsolete);
@@ -460,7 +460,7 @@ fn connect(
 fn configure_socket(tcp: &Socket, settings: &Settings) -> io::Result<()> {
     let write_timeout_ms = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
     tcp.set_nodelay(settings.repl_no_delay)?;
-    tcp.set_read_timeout(Some(PATIENCE))?;
+    tcp.set_read_timeout(Some(TIMEOUT))?;
     tcp.set_write_timeout(Some(Duration::from_millis(write_timeout_ms)))
 }
 
@@ -556,7 +556,7 @@ impl PrimaryConnection<'_> {
 
     /// Keeps the link to the primary alive until the safety copy allows dropping the old data.
     pub(super) fn await_copy(&mut self) -> Result<(), LinkError> {
-        while !self.safety_copy.await_end(PATIENCE) {
+        while !self.safety_copy.await_end(TIMEOUT) {
             self.tick()?;
         }
         Ok(())
@@ -629,7 +629,7 @@ impl PrimaryConnection<'_> {
     }
 
     /// Publishes that an RDB transfer is in progress.
-    pub(super) fn show_incoming(&self, incoming: Incoming) {
+    pub(super) fn publish_incoming(&self, incoming: Incoming) {
         let now_ms = self.now_ms();
         self.context.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Sync;
@@ -705,7 +705,7 @@ impl PrimaryConnection<'_> {
         let context = self.context;
         let (_, db) = context.engine.log.begin_reader();
         let mut applier =
-            Applier::new(context.engine, context.bin.clone(), Arc::clone(&self.info), db);
+            Applier::new(context.engine, context.lazy_free.clone(), Arc::clone(&self.info), db);
 
         // Until now the link would look like a normal client, which sentinels kill.
         context.engine.clients.add(Arc::clone(&self.info), usize::MAX);

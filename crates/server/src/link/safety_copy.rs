@@ -86,10 +86,10 @@ impl SafetyCopy {
         *self = Self { copied: Some(lineage.clone()), outcome: Some(outcome) };
     }
 
-    /// Waits for the copy, at most for `patience`. Returns whether the data may be dropped now.
-    pub(super) fn await_end(&mut self, patience: Duration) -> bool {
+    /// Waits for the copy, at most for `timeout`. Returns whether the data may be dropped now.
+    pub(super) fn await_end(&mut self, timeout: Duration) -> bool {
         let Some(outcome) = &self.outcome else { return true };
-        match outcome.recv_timeout(patience) {
+        match outcome.recv_timeout(timeout) {
             Err(RecvTimeoutError::Timeout) => return false,
             Ok(true) => self.outcome = None,
             Ok(false) | Err(RecvTimeoutError::Disconnected) => *self = Self::default(),
@@ -106,7 +106,7 @@ fn copy(engine: &'static Engine) -> io::Result<()> {
     let settings = &engine.settings();
     let now = engine.host.now();
     let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
-    let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
+    let file = save::write_for_backup(engine, &unfinished_snapshot(&settings.dir), now)?;
     let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000)?;
     file.commit(&path)?;
     log::warning(&format!("The old data is in {}.", settings.shown(&path)));

@@ -44,7 +44,7 @@ use ochre_replication::lineage::Point;
 use super::replica::{LinkError, PrimaryConnection};
 use crate::persist::aof::directory;
 use crate::persist::load::{
-    self, Aside, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, load_functions,
+    self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, TempKeyspace, load_functions,
 };
 use crate::persist::received::Received;
 use crate::process::{log, reason};
@@ -65,7 +65,7 @@ pub(super) fn receive(
     total: Option<u64>,
 ) -> Result<(), LinkError> {
     let engine = connection.context.engine;
-    connection.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
+    connection.publish_incoming(Incoming { total_bytes: total, read_bytes: 0 });
 
     let mode = engine.settings().replica.diskless_load;
     let is_in_group = engine.group.is_on();
@@ -335,20 +335,20 @@ fn swap(
 
     let engine = connection.context.engine;
     let services = connection.context.services;
-    let bin = connection.context.bin.clone();
+    let lazy_free = connection.context.lazy_free.clone();
     let now = services.clock.now();
     let lazy = engine.settings().replica.lazy_flush;
 
     let is_same = *connection.resumable && engine.history.id() == position.lineage.current.id;
     let loading = if is_same {
-        engine.loading.begin_aside()
+        engine.loading.begin_async()
     } else {
         engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0))
     };
 
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     trace::emit(|| Trace::FullSyncLoading);
-    let aside = Aside::new(engine.shards.count());
+    let aside = TempKeyspace::new(engine.shards.count());
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
     let mut source = Source { connection, from, failure: None };
     let result = match load::load_into(engine, &mut source, &options, Some(&aside)) {
@@ -363,7 +363,7 @@ fn swap(
         Err(error) => {
             log::notice("MASTER <-> REPLICA sync: Discarding temporary DB in background");
             for db in fresh.into_iter().flatten() {
-                bin.free_db(db);
+                lazy_free.free_db(db);
             }
             return Err(error);
         }
@@ -373,20 +373,20 @@ fn swap(
     let replacing = discard_data(connection, &position)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *connection.resumable = false;
-    apply::exchange(engine, &bin, lazy, now, fresh, position);
+    apply::exchange(engine, &lazy_free, lazy, now, fresh, position);
 
     load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
     engine.loading.set_incomplete(loaded.is_err());
     drop(loading);
     if let Err(why) = loaded {
-        apply::empty(engine, &bin, now, lazy);
+        apply::empty(engine, &lazy_free, now, lazy);
         return Err(LinkError::Unreadable(why));
     }
 
     *connection.resumable = true;
     replacing.complete();
-    show_counts(engine, counts);
+    report_counts(engine, counts);
     Ok(())
 }
 
@@ -409,7 +409,7 @@ fn discard_data(
     Ok(Replacing { engine, is_complete: false })
 }
 
-fn show_counts(engine: &Engine, counts: Counts) {
+fn report_counts(engine: &Engine, counts: Counts) {
     engine.saves.change(|state| {
         state.loaded_keys = counts.keys;
         state.expired_keys = counts.expired;
@@ -429,7 +429,7 @@ fn replace(
 
     let engine = connection.context.engine;
     let services = connection.context.services;
-    let bin = connection.context.bin.clone();
+    let lazy_free = connection.context.lazy_free.clone();
     let now = services.clock.now();
     let lazy = engine.settings().replica.lazy_flush;
 
@@ -442,7 +442,7 @@ fn replace(
         *connection.resumable = false;
         let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
-        apply::empty(engine, &bin, now, lazy);
+        apply::empty(engine, &lazy_free, now, lazy);
         loading
     };
 
@@ -454,7 +454,7 @@ fn replace(
         Ok((counts, _)) => source.drain().map(|()| counts),
         Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
-    let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
+    let counts = result.inspect_err(|_| apply::empty(engine, &lazy_free, now, lazy))?;
 
     let batch = engine.primary_link.begin_batch(connection.version);
     if batch.is_none() && !must_finish(engine) {
@@ -469,6 +469,6 @@ fn replace(
     drop(loading);
     *connection.resumable = true;
     replacing.complete();
-    show_counts(engine, counts);
+    report_counts(engine, counts);
     Ok(())
 }

@@ -34,7 +34,7 @@ use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 
 /// Maximum interval between checks of the settings and the schedule.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval while another snapshot runs.
 const STEP: Duration = Duration::from_millis(20);
 /// Polling interval while waiting for the thread to exit.
@@ -118,7 +118,7 @@ impl BackupTask {
     fn run(mut self) {
         while !self.is_stopping() {
             let settings = self.engine.settings().backup.clone();
-            let wait = self.look(&settings);
+            let wait = self.poll(&settings);
             if !self.is_stopping() {
                 thread::park_timeout(wait);
             }
@@ -138,7 +138,7 @@ impl BackupTask {
     }
 
     /// Takes a backup if one is due; returns the time until the next check.
-    fn look(&mut self, settings: &BackupSettings) -> Duration {
+    fn poll(&mut self, settings: &BackupSettings) -> Duration {
         if self.url != settings.url {
             self.url.clone_from(&settings.url);
             self.newest_s = None;
@@ -149,7 +149,7 @@ impl BackupTask {
             self.publish(|backup| *backup = Backup { enabled, ..Backup::default() });
         }
         if self.url.is_empty() {
-            return LOOK;
+            return POLL_INTERVAL;
         }
 
         let schedule = schedule(settings);
@@ -159,7 +159,7 @@ impl BackupTask {
         self.publish(|backup| backup.next_s = next_s);
         // Never back up a partially loaded data set.
         if next_s > now_s || self.engine.loading.is_on() {
-            return LOOK.min(until(next_s, self.clock.now().unix_ms));
+            return POLL_INTERVAL.min(until(next_s, self.clock.now().unix_ms));
         }
 
         match self.attempt(settings, schedule) {
@@ -217,8 +217,8 @@ impl BackupTask {
         destination: &Destination<'_>,
         settings: &BackupSettings,
     ) -> Result<(), BackupError> {
-        let folder = self.engine.settings().dir.clone();
-        let path = folder.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
+        let dir = self.engine.settings().dir.clone();
+        let path = dir.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
         let (file, at_s) = self.take(&path)?;
 
         let name = name::of(&self.run_id, at_s);
@@ -267,7 +267,7 @@ impl BackupTask {
                 engine.saves.await_idle(STEP);
                 continue;
             };
-            let written = save::write_aside(engine, file, now);
+            let written = save::write_for_backup(engine, file, now);
             if engine.loading.is_on() {
                 return Err(BackupError::Reloaded);
             }

@@ -30,7 +30,7 @@ use super::copies::{Captured, Copies, Run, SharedValue};
 
 /// Number of scan steps after which the snapshot thread collects the entries that writers have
 /// copied.
-const LOOK_EVERY: u32 = 16;
+const POLL_EVERY: u32 = 16;
 /// Number of queued bytes from which the snapshot thread is no longer throttled.
 const PRESSING: usize = 16 << 20;
 
@@ -135,7 +135,7 @@ impl Records {
         }
 
         parts.steps += 1;
-        let with_writers = is_last || parts.steps >= LOOK_EVERY;
+        let with_writers = is_last || parts.steps >= POLL_EVERY;
         if with_writers {
             parts.steps = 0;
         }

@@ -67,7 +67,7 @@ pub(crate) fn loaded_data(engine: &'static Engine) -> io::Result<()> {
     if settings.append_only {
         let now = engine.host.now();
         let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
-        save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?.commit(&copy)?;
+        save::write_for_backup(engine, &unfinished_snapshot(&settings.dir), now)?.commit(&copy)?;
     } else {
         // Each start until the next save finds the same keys. Links to one file take no space.
         disk::link_or_copy(&settings.dbfilename, &copy)?;

@@ -2,7 +2,7 @@
 //!
 //! A malicious primary could send unlimited data. The writer therefore keeps some disk space free
 //! ([`reserve`]) for the AOF and the server log. It checks free space up front if the size is
-//! announced, and after every [`LOOK_EVERY`] bytes.
+//! announced, and after every [`POLL_EVERY`] bytes.
 //!
 //! The file is removed unless it is finished and committed.
 //! Its writer holds a lock on it. A process that is killed leaves the file without a lock, and the
@@ -18,7 +18,7 @@ use ochre_disk::{self as disk, File, Replacement, Space, Temporary};
 use crate::process::log;
 
 /// Bytes written between checks of the free space.
-const LOOK_EVERY: u64 = 16 << 20;
+const POLL_EVERY: u64 = 16 << 20;
 /// 1/`RESERVE_SHARE` of the file system is kept free.
 const RESERVE_SHARE: u64 = 50;
 /// Upper bound of the reserved space, in bytes.
@@ -42,26 +42,26 @@ pub(crate) struct Received {
 
 impl Received {
     /// Creates the file. `bytes` is the announced size, if any.
-    pub(crate) fn create(folder: &Path, bytes: Option<u64>) -> io::Result<Self> {
-        Self::create_in(folder, bytes, disk::space)
+    pub(crate) fn create(dir: &Path, bytes: Option<u64>) -> io::Result<Self> {
+        Self::create_in(dir, bytes, disk::space)
     }
 
     fn create_in(
-        folder: &Path,
+        dir: &Path,
         bytes: Option<u64>,
         room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
-        let path = folder.join(format!("{PREFIX}{}.rdb", ochre_os::process::id()));
+        let path = dir.join(format!("{PREFIX}{}.rdb", ochre_os::process::id()));
         let temporary = Temporary::create(&path)?;
         // If the file system lacks locks, a killed process's file may be left behind.
         drop(temporary.file().try_lock());
         let mut received = Self { temporary, unchecked: 0, room };
-        received.look(bytes.unwrap_or(0))?;
+        received.check_free_space(bytes.unwrap_or(0))?;
         Ok(received)
     }
 
     /// Fails if writing `bytes` more would leave too little free space.
-    fn look(&mut self, bytes: u64) -> io::Result<()> {
+    fn check_free_space(&mut self, bytes: u64) -> io::Result<()> {
         let room = (self.room)(self.temporary.path())?;
         if room.free < reserve(room).saturating_add(bytes) {
             let mb = |bytes: u64| bytes >> 20;
@@ -75,7 +75,7 @@ impl Received {
                 mb(reserve(room)),
             )));
         }
-        self.unchecked = LOOK_EVERY;
+        self.unchecked = POLL_EVERY;
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl Received {
 impl Write for Received {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unchecked == 0 {
-            self.look(0)?;
+            self.check_free_space(0)?;
         }
         let count = self.temporary.file().write(bytes)?;
         self.unchecked = self.unchecked.saturating_sub(count as u64);
@@ -101,13 +101,13 @@ impl Write for Received {
 }
 
 /// Removes partial files left by killed processes. Called at startup.
-pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
-    for name in disk::list(folder)? {
+pub(crate) fn remove_left(dir: &Path) -> io::Result<()> {
+    for name in disk::list(dir)? {
         if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
             continue;
         }
         // Another server that uses this directory may be writing it.
-        let path = folder.join(name);
+        let path = dir.join(name);
         if File::open(&path)?.try_lock()? {
             disk::remove(&path)?;
             log::notice(&format!(
@@ -122,7 +122,7 @@ pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::scratch_folder;
+    use crate::testing::scratch_dir;
 
     #[test]
     fn a_file_that_would_fill_the_disk_is_refused() {
@@ -132,36 +132,36 @@ mod tests {
             let written = file.metadata()?.len();
             Ok(Space { free: (120 << 20) - written, total: 1000 << 20 })
         }
-        let folder = scratch_folder("received");
-        let refused = Received::create_in(&folder, Some(101 << 20), room).unwrap_err();
+        let dir = scratch_dir("received");
+        let refused = Received::create_in(&dir, Some(101 << 20), room).unwrap_err();
         assert_eq!(
             refused.to_string(),
             "a file of 101 MB does not fit on the disk: 120 MB are free, and 20 MB of them have to \
              stay free"
         );
-        assert!(Received::create_in(&folder, Some(u64::MAX), room).is_err());
-        let mut endless = Received::create_in(&folder, None, room).unwrap();
+        assert!(Received::create_in(&dir, Some(u64::MAX), room).is_err());
+        let mut endless = Received::create_in(&dir, None, room).unwrap();
         let block = vec![0; 1 << 20];
         let written = (0..200).take_while(|_| endless.write_all(&block).is_ok()).count();
         assert!((100..=120).contains(&written), "{written} MB");
         drop(endless);
-        assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
-        drop(std::fs::remove_dir_all(folder));
+        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
+        drop(std::fs::remove_dir_all(dir));
     }
 
     #[test]
     fn only_files_without_a_writer_are_removed_at_startup() {
-        let folder = scratch_folder("left");
-        let left = folder.join("temp-received-1.rdb");
+        let dir = scratch_dir("left");
+        let left = dir.join("temp-received-1.rdb");
         std::fs::write(&left, "x").unwrap();
-        let mut written = Received::create(&folder, None).unwrap();
+        let mut written = Received::create(&dir, None).unwrap();
         written.write_all(b"snapshot").unwrap();
-        remove_left(&folder).unwrap();
+        remove_left(&dir).unwrap();
         assert!(!left.exists() && written.temporary.path().exists());
-        let name = folder.join("dump.rdb");
+        let name = dir.join("dump.rdb");
         written.finish().unwrap().commit(&name).unwrap();
         assert_eq!(std::fs::read(&name).unwrap(), b"snapshot");
-        assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 1);
-        drop(std::fs::remove_dir_all(folder));
+        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);
+        drop(std::fs::remove_dir_all(dir));
     }
 }

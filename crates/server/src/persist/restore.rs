@@ -83,10 +83,10 @@ fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<()
     install(settings, file).map_err(RestoreError::Install)
 }
 
-/// Downloads the backup into a temporary file in `folder`.
-fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, RestoreError> {
+/// Downloads the backup into a temporary file in `dir`.
+fn fetch(destination: &Destination<'_>, dir: &Path) -> Result<Replacement, RestoreError> {
     if let Some(object) = destination.read_itself()? {
-        let (file, good) = copy(object, folder)?;
+        let (file, good) = copy(object, dir)?;
         log_restored(&good, "the object");
         return Ok(file);
     }
@@ -94,7 +94,7 @@ fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, Re
     let found = destination.list()?;
     for backup in &found {
         let object = destination.read(&backup.name)?;
-        match copy(object, folder) {
+        match copy(object, dir) {
             Ok((file, good)) => {
                 log_restored(&good, &backup.name);
                 return Ok(file);
@@ -118,9 +118,9 @@ fn log_restored(good: &Inspected, what: &str) {
 }
 
 /// Downloads an object into a file while validating it.
-fn copy(object: Object<'_>, folder: &Path) -> Result<(Replacement, Inspected), LoadError> {
+fn copy(object: Object<'_>, dir: &Path) -> Result<(Replacement, Inspected), LoadError> {
     let bytes = object.size();
-    let mut file = BufWriter::with_capacity(BUFFER, Received::create(folder, Some(bytes))?);
+    let mut file = BufWriter::with_capacity(BUFFER, Received::create(dir, Some(bytes))?);
     let good = inspect(Tee::new(object, &mut file), bytes)?;
     let file = file.into_inner().map_err(std::io::IntoInnerError::into_error)?;
     Ok((file.finish()?, good))

@@ -64,11 +64,11 @@ fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
     Ok(Position { lineage, db: 0, membership: None })
 }
 
-/// Adopts the replication position at the end of the loaded AOF in `folder`. `verdicts` has one
+/// Adopts the replication position at the end of the loaded AOF in `dir`. `verdicts` has one
 /// entry for each file.
 pub(super) fn after_aof(
     engine: &Engine,
-    folder: &Path,
+    dir: &Path,
     manifest: &Manifest,
     verdicts: &[Verdict],
 ) -> io::Result<()> {
@@ -83,8 +83,7 @@ pub(super) fn after_aof(
         unsealed += verdict.good.saturating_sub(verdict.sealed);
     }
 
-    let base =
-        manifest.base.as_ref().map(|base| File::open(&folder.join(&base.name))).transpose()?;
+    let base = manifest.base.as_ref().map(|base| File::open(&dir.join(&base.name))).transpose()?;
     // After an edit, a replaced base or a failed command, the data is that of no position.
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
         && !base.is_some_and(|file| Origin::read(file).is_no_base)
@@ -94,7 +93,7 @@ pub(super) fn after_aof(
     let mut found = None;
     let mut backlog = Vec::new();
     if is_sound && let Some((entry, verdict)) = last {
-        let mut file = File::open(&folder.join(&entry.name))?;
+        let mut file = File::open(&dir.join(&entry.name))?;
         found = position_of_aof(&mut file, verdict);
         backlog = verdict.backlog(&mut file, engine.log.limit() as u64)?;
     }

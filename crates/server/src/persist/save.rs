@@ -137,7 +137,7 @@ pub(super) fn write_base(
 
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
 /// replication ID, so a server restored from it cannot be mistaken for this one.
-pub(crate) fn write_aside(
+pub(crate) fn write_for_backup(
     engine: &'static Engine,
     path: &Path,
     now: Now,

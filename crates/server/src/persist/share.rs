@@ -25,7 +25,7 @@ use crate::process::clock::Clock;
 /// Length of a work slice, in nanoseconds.
 const WORK_NS: u64 = 250_000;
 /// Load sampling interval in nanoseconds: several kernel ticks.
-const LOOK_NS: u64 = 50_000_000;
+const POLL_INTERVAL_NS: u64 = 50_000_000;
 /// Nanoseconds of a tick of `/proc/stat`: USER_HZ is 100 on Linux.
 const TICK_NS: u64 = 10_000_000;
 /// Minimum share of a CPU, in percent. Less prolongs a save under load, more takes CPU time from
@@ -49,12 +49,12 @@ pub(super) struct Share<'c> {
     worked_from_ns: u64,
     /// The thread's CPU time at the start of the slice.
     taken_ns: u64,
-    last: Option<Look>,
+    last: Option<CpuSample>,
 }
 
 /// A sample of the kernel's CPU time counters, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
-struct Look {
+struct CpuSample {
     at_ns: u64,
     idle_ns: u64,
     others_ns: u64,
@@ -62,7 +62,7 @@ struct Look {
 
 impl<'c> Share<'c> {
     pub(super) fn new(clock: &'c Clock) -> Self {
-        let last = look(clock);
+        let last = sample(clock);
         Self {
             clock,
             percent: LEAST,
@@ -78,8 +78,10 @@ impl<'c> Share<'c> {
         if now_ns.saturating_sub(self.worked_from_ns) < WORK_NS {
             return;
         }
-        if let Some(last) = self.last.filter(|last| now_ns.saturating_sub(last.at_ns) >= LOOK_NS) {
-            self.last = look(self.clock);
+        if let Some(last) =
+            self.last.filter(|last| now_ns.saturating_sub(last.at_ns) >= POLL_INTERVAL_NS)
+        {
+            self.last = sample(self.clock);
             if let Some(now) = self.last {
                 self.percent = next(self.percent, &last, &now);
             }
@@ -98,7 +100,7 @@ impl<'c> Share<'c> {
 }
 
 /// Computes the next share from two samples.
-fn next(percent: u64, last: &Look, now: &Look) -> u64 {
+fn next(percent: u64, last: &CpuSample, now: &CpuSample) -> u64 {
     let took_ns = now.at_ns.saturating_sub(last.at_ns).max(1);
     let of = |last: u64, now: u64| now.saturating_sub(last) * 100 / took_ns;
     if of(last.others_ns, now.others_ns) < BUSY {
@@ -115,12 +117,12 @@ fn thread_ns() -> u64 {
     thread_time().as_nanos() as u64
 }
 
-fn look(clock: &Clock) -> Option<Look> {
+fn sample(clock: &Clock) -> Option<CpuSample> {
     let text = crate::process::read_system_file("/proc/stat").ok()?;
     // cpu user nice system idle ...
     let idle: u64 = text.lines().next()?.split_whitespace().nth(4)?.parse().ok()?;
     let others_ns = process_time().saturating_sub(thread_time()).as_nanos() as u64;
-    Some(Look { at_ns: clock.ticks_ns(), idle_ns: idle * TICK_NS, others_ns })
+    Some(CpuSample { at_ns: clock.ticks_ns(), idle_ns: idle * TICK_NS, others_ns })
 }
 
 #[cfg(test)]
@@ -128,10 +130,10 @@ mod tests {
     use super::*;
 
     fn after(percent: u64, idle: u64, others: u64) -> u64 {
-        let last = Look { at_ns: 7, idle_ns: 1000, others_ns: 500 };
-        let of = |percent: u64| LOOK_NS * percent / 100;
-        let now = Look {
-            at_ns: last.at_ns + LOOK_NS,
+        let last = CpuSample { at_ns: 7, idle_ns: 1000, others_ns: 500 };
+        let of = |percent: u64| POLL_INTERVAL_NS * percent / 100;
+        let now = CpuSample {
+            at_ns: last.at_ns + POLL_INTERVAL_NS,
             idle_ns: last.idle_ns + of(idle),
             others_ns: last.others_ns + of(others),
         };
@@ -152,8 +154,8 @@ mod tests {
     #[test]
     fn idle_time_is_read_from_proc_stat() {
         let clock = Clock::new();
-        let first = look(&clock).expect("there is a /proc/stat");
-        let second = look(&clock).expect("there is a /proc/stat");
+        let first = sample(&clock).expect("there is a /proc/stat");
+        let second = sample(&clock).expect("there is a /proc/stat");
         assert!(second.at_ns >= first.at_ns && second.idle_ns >= first.idle_ns);
     }
 }

@@ -38,7 +38,7 @@ use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 
 /// Maximum sleep during the sync delay, in milliseconds.
-const LOOK_MS: i64 = 100;
+const POLL_INTERVAL_MS: i64 = 100;
 /// Size of a snapshot chunk sent to replicas, in bytes.
 const CHUNK: usize = 64 << 10;
 
@@ -192,15 +192,17 @@ impl Syncs {
                     return;
                 }
                 Due::Later(ms) => {
-                    let patience = Duration::from_millis(ms.clamp(1, LOOK_MS) as u64);
-                    self.added.wait_for(&mut queue, patience);
+                    let timeout = Duration::from_millis(ms.clamp(1, POLL_INTERVAL_MS) as u64);
+                    self.added.wait_for(&mut queue, timeout);
                 }
                 due => {
                     drop(queue);
                     // After a wait, more replicas may be due.
                     match engine.saves.try_claim(Work::Transfer, now.steady_ms / 1000) {
                         Some(_claim) => self.serve(engine, clock, due),
-                        None => engine.saves.await_idle(Duration::from_millis(LOOK_MS as u64)),
+                        None => {
+                            engine.saves.await_idle(Duration::from_millis(POLL_INTERVAL_MS as u64))
+                        }
                     }
                 }
             }

@@ -288,7 +288,7 @@ mod tests {
             zset.insert_or_update(n as f64, &text, &limits);
             let id = StreamId { ms: n as u64 + 1, seq: 0 };
             stream.append(id, &[b"field", &text], limits.stream_block());
-            group.pend(id, Pending { delivered_ms: 1, deliveries: 1, owner });
+            group.set_pending(id, Pending { delivered_ms: 1, deliveries: 1, owner });
             integers.add(&limits, n.to_string().as_bytes());
             expiring.set(&limits, &text, b"value", 0);
             expiring.set_expiry(&text, 1 << 40);

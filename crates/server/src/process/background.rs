@@ -54,12 +54,12 @@ impl PidFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::scratch_folder;
+    use crate::testing::scratch_dir;
 
     #[test]
     fn the_pid_file_holds_the_pid_until_it_is_removed() {
-        let folder = scratch_folder("pid");
-        let path = folder.join("ochre.pid");
+        let dir = scratch_dir("pid");
+        let path = dir.join("ochre.pid");
         let file = PidFile::write(&path).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}\n", std::process::id()));
         file.remove();
@@ -68,7 +68,7 @@ mod tests {
         fs::write(&path, "1\n").unwrap();
         file.remove();
         assert!(path.exists(), "the file is another process'");
-        assert!(PidFile::write(&folder.join("no/such/folder")).is_none());
-        drop(fs::remove_dir_all(folder));
+        assert!(PidFile::write(&dir.join("no/such/directory")).is_none());
+        drop(fs::remove_dir_all(dir));
     }
 }

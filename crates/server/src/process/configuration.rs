@@ -7,11 +7,11 @@ use std::path::Path;
 use anyhow::anyhow;
 use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
-use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::state::registry::Registry;
 use ochre_os::thread;
 
-use crate::process::{container, enter_folder, log, reason, text_file};
+use crate::process::{container, enter_dir, log, reason, text_file};
 
 /// The file system, for `include` directives.
 pub(crate) struct Disk;
@@ -21,16 +21,16 @@ impl Files for Disk {
         text_file::read(path)
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        ochre_disk::list(folder)
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        ochre_disk::list(dir)
     }
 }
 
 /// Builds the default configuration of `ochre-server`.
 pub(crate) fn defaults() -> anyhow::Result<Config> {
-    let cores = thread::processors();
-    let folder = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
-    let mut config = Config::new(&Surroundings { cores, folder });
+    let cores = thread::cpus();
+    let dir = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
+    let mut config = Config::new(&Environment { cores, dir });
     if container::is_unprotected() {
         config.replace(const { table::id("protected-mode") }, Value::Bool(false));
     }
@@ -119,7 +119,7 @@ pub(crate) fn check_users(
 pub(crate) fn prepare(config: &mut Config) -> anyhow::Result<()> {
     let dir = const { table::id("dir") };
     let settings = Settings::of(config);
-    let path = enter_folder(&settings.dir)
+    let path = enter_dir(&settings.dir)
         .map_err(|error| fatal(&format!("dir \"{}\"", settings.dir.display()), &reason(&error)))?;
     // Store the absolute path, for CONFIG GET and CONFIG REWRITE.
     config.replace(dir, Value::Text(path.into_os_string().into_encoded_bytes()));
@@ -149,8 +149,8 @@ mod tests {
             (&["--user", "a", "nosuch"], "Error in user declaration 'nosuch': Syntax error"),
             (&["--user", "a", "--aclfile", "x"], "but not both"),
             (&["--port", "x"], ">>> 'port \"x\"'"),
-            (&["--logfile", "/no/such/folder/log"], "Can't open the log file: No such file"),
-            (&["--dir", "/no/such/folder"], ">>> 'dir \"/no/such/folder\"'"),
+            (&["--logfile", "/no/such/directory/log"], "Can't open the log file: No such file"),
+            (&["--dir", "/no/such/directory"], ">>> 'dir \"/no/such/directory\"'"),
             (&["/no/such/file.conf"], "can't open config file '/no/such/file.conf': No such file"),
         ] {
             let text = load(defaults().unwrap(), &args(words)).map(drop).unwrap_err().to_string();

@@ -32,7 +32,7 @@ impl HugePages {
     }
 
     /// Enables or disables huge pages based on memory use. `allowed` is the `huge-pages` directive.
-    pub(crate) fn look(&mut self, allowed: bool, used: u64, resident: u64) {
+    pub(crate) fn poll(&mut self, allowed: bool, used: u64, resident: u64) {
         let wanted = allowed && is_wanted(self.wanted, used, resident);
         if wanted != self.wanted {
             self.wanted = wanted;

@@ -13,7 +13,7 @@ pub(crate) mod log;
 pub(crate) mod loop_time;
 pub(crate) mod oom_score;
 pub(crate) mod open_files;
-pub(crate) mod private_folder;
+pub(crate) mod private_dir;
 pub(crate) mod signals;
 pub(crate) mod supervise;
 pub(crate) mod syslog;
@@ -30,13 +30,13 @@ pub(crate) use ochre_net::client::reason;
 
 /// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
 /// the working directory, for core dumps and relative paths.
-pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
+pub(crate) fn enter_dir(dir: &Path) -> io::Result<PathBuf> {
     if instance::owns_process() {
-        ochre_os::process::enter_directory(folder)?;
+        ochre_os::process::enter_directory(dir)?;
         // Fall back to the given path if the absolute one is unavailable.
-        return Ok(ochre_os::process::directory().unwrap_or_else(|_| folder.to_owned()));
+        return Ok(ochre_os::process::directory().unwrap_or_else(|_| dir.to_owned()));
     }
-    let path = folder.canonicalize()?;
+    let path = dir.canonicalize()?;
     if !ochre_disk::metadata(&path)?.is_directory {
         return Err(io::ErrorKind::NotADirectory.into());
     }
@@ -58,7 +58,7 @@ pub(crate) fn read_system_file(path: &str) -> io::Result<String> {
 }
 
 /// Logs the text of Redis' startup banner, which some launchers search for.
-pub(crate) fn show_logo(mode: &str, port: i64) {
+pub(crate) fn log_banner(mode: &str, port: i64) {
     log::notice(&format!(" Ochre {OCHRE} (redis {REPORTED}), {} bit", usize::BITS));
     log::notice(&format!(" Running in {mode} mode"));
     log::notice(&format!(" Port: {port}"));

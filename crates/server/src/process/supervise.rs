@@ -77,12 +77,12 @@ impl Manager {
 
     /// Notifies the manager that the server accepts connections.
     pub(crate) fn ready(&self) {
-        self.tell("STATUS=Ready to accept connections\nREADY=1\n");
+        self.send_state("STATUS=Ready to accept connections\nREADY=1\n");
     }
 
     /// Notifies the manager of the shutdown.
     pub(crate) fn stopping(&self) {
-        self.tell("STOPPING=1\n");
+        self.send_state("STOPPING=1\n");
     }
 
     /// Reports a status to systemd and extends its timeout until the guard is dropped.
@@ -92,9 +92,9 @@ impl Manager {
         let manager = self.clone();
         let state = format!("STATUS={what}\nEXTEND_TIMEOUT_USEC={EXTEND_US}\n");
         let spawned = thread::spawn("supervise", move || {
-            manager.tell(&state);
+            manager.send_state(&state);
             while is_over.recv_timeout(EXTEND_EVERY) == Err(RecvTimeoutError::Timeout) {
-                manager.tell(&state);
+                manager.send_state(&state);
             }
         });
         if let Err(error) = &spawned {
@@ -105,7 +105,7 @@ impl Manager {
         spawned.ok().map(|_| Busy { _over: over })
     }
 
-    fn tell(&self, state: &str) {
+    fn send_state(&self, state: &str) {
         let Self::Systemd(address) = self else { return };
         if let Err(error) = notify(address, state) {
             let reason = crate::process::reason(&error);
@@ -135,7 +135,7 @@ fn notify(address: &str, state: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::scratch_folder;
+    use crate::testing::scratch_dir;
 
     fn find(mode: Supervised, set: &[(&str, &str)]) -> Manager {
         Manager::find(mode, |name| {
@@ -160,8 +160,8 @@ mod tests {
 
     #[test]
     fn systemd_is_notified_by_socket_path_or_abstract_name() {
-        let folder = scratch_folder("notify");
-        let path = folder.join("notify");
+        let dir = scratch_dir("notify");
+        let path = dir.join("notify");
         let name = format!("ochre-unit-{}", std::process::id());
         let abstract_address = SocketAddr::from_abstract_name(&name).unwrap();
         for (socket, address) in [
@@ -183,6 +183,6 @@ mod tests {
             drop(busy);
         }
         Manager::Systemd("/no/such/socket".into()).ready();
-        drop(std::fs::remove_dir_all(folder));
+        drop(std::fs::remove_dir_all(dir));
     }
 }

@@ -62,12 +62,12 @@ impl Syslog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::scratch_folder;
+    use crate::testing::scratch_dir;
 
     #[test]
     fn a_line_is_sent_in_the_syslog_format() {
-        let folder = scratch_folder("syslog");
-        let path = folder.join("log");
+        let dir = scratch_dir("syslog");
+        let path = dir.join("log");
         let logger = UnixDatagram::bind(&path).unwrap();
         let syslog = Syslog::at(&path, "redis", 128).unwrap();
         syslog.send(LogLevel::Notice, &Stamp::of(0, &jiff::tz::TimeZone::UTC), "ready");
@@ -78,6 +78,6 @@ mod tests {
         drop(logger);
         // Sending without a listener is harmless.
         syslog.send(LogLevel::Warning, &Stamp::of(0, &jiff::tz::TimeZone::UTC), "lost");
-        drop(std::fs::remove_dir_all(folder));
+        drop(std::fs::remove_dir_all(dir));
     }
 }

@@ -35,9 +35,9 @@ pub(crate) fn arguments() -> Vec<OsString> {
     (0..).map_while(|number| std::env::var_os(format!("{ARGUMENT}{number}"))).collect()
 }
 
-/// Re-executes the process with the configured title. `mode` replaces `{server-mode}`, and `folder`
+/// Re-executes the process with the configured title. `mode` replaces `{server-mode}`, and `dir`
 /// is the initial working directory. Returns only if no change is needed or possible.
-pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
+pub(crate) fn take(config: &Config, mode: &str, dir: &Path) {
     if ochre_os::simulation::is_on() {
         return;
     }
@@ -47,9 +47,9 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
         return;
     }
     let Some(name) = args.first() else { return };
-    let Some(program) = program(name, folder) else { return };
+    let Some(program) = program(name, dir) else { return };
     let mut command = Command::new(program);
-    command.arg0(title(config, name, mode)).current_dir(folder);
+    command.arg0(title(config, name, mode)).current_dir(dir);
     command.env(TITLED, ochre_os::process::id().to_string());
     for (number, arg) in args.iter().enumerate() {
         command.env(format!("{ARGUMENT}{number}"), arg);
@@ -61,13 +61,13 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
 }
 
 /// The path used to start this program. Its last component becomes the process name.
-fn program(name: &OsStr, folder: &Path) -> Option<PathBuf> {
+fn program(name: &OsStr, dir: &Path) -> Option<PathBuf> {
     #[expect(clippy::disallowed_methods, reason = "the program's own file")]
     let identity = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
     let own = std::env::current_exe().ok()?;
     let search = std::env::var_os("PATH").unwrap_or_default();
     let candidates: Vec<PathBuf> = if name.as_encoded_bytes().contains(&b'/') {
-        vec![folder.join(name)]
+        vec![dir.join(name)]
     } else {
         std::env::split_paths(&search).map(|place| place.join(name)).collect()
     };
@@ -103,7 +103,7 @@ fn title(config: &Config, name: &OsStr, mode: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ochre_config::{Surroundings, parse};
+    use ochre_config::{Environment, parse};
 
     #[test]
     fn the_placeholders_of_the_title_template_are_replaced() {
@@ -118,7 +118,7 @@ mod tests {
                 "t 1 0 -",
             ),
         ] {
-            let surroundings = Surroundings { cores: 1, folder: PathBuf::from("/") };
+            let surroundings = Environment { cores: 1, dir: PathBuf::from("/") };
             let mut config = Config::new(&surroundings);
             parse::load(&mut config, options.as_bytes(), &crate::process::configuration::Disk)
                 .unwrap();

@@ -1,4 +1,4 @@
-//! The kernel's reports on the machine, and on this process's memory and processor time.
+//! The kernel's reports on the machine, and on this process's memory and CPU time.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -64,7 +64,7 @@ pub(crate) fn resident_anonymous() -> usize {
 }
 
 /// CPU time in the kernel and in user mode, in seconds.
-pub(crate) fn processor_time() -> (f64, f64) {
+pub(crate) fn cpu_time() -> (f64, f64) {
     let usage = getrusage(UsageWho::RUSAGE_SELF).ok().filter(|_| !simulation::is_on());
     let seconds = |time: TimeVal| time.num_microseconds() as f64 / 1e6;
     usage.map_or((0.0, 0.0), |it| (seconds(it.system_time()), seconds(it.user_time())))

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{anyhow, bail};
 use ochre_base::clock::Now;
 use ochre_config::parse::{self, Loaded};
-use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::commands;
 use ochre_sentinel::Sentinel;
 use ochre_sentinel::addr::Host;
@@ -42,8 +42,8 @@ pub(crate) fn configuration(args: &[OsString]) -> anyhow::Result<(Config, Loaded
 }
 
 fn load(args: &[OsString]) -> anyhow::Result<(Config, Loaded)> {
-    let folder = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
-    let mut config = Config::new(&Surroundings { cores: 1, folder });
+    let dir = ochre_os::process::directory().map_err(|error| anyhow!(reason(&error)))?;
+    let mut config = Config::new(&Environment { cores: 1, dir });
     config.replace(const { table::id("port") }, Value::Int(PORT));
     config.replace(const { table::id("protected-mode") }, Value::Bool(false));
     let (file, options) = match args.split_first() {

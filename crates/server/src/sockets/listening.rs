@@ -213,7 +213,7 @@ impl Listening {
                         "Warning: Could not create server TCP listening socket {word}:{port}: bind: {}",
                         reason(&error)
                     ));
-                    if !forgiven(optional, &error) {
+                    if !is_tolerated(optional, &error) {
                         failed = true;
                         break;
                     }
@@ -394,7 +394,7 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
 
 /// Whether a bind error is tolerated: the address is optional (`-`) and it or its family is
 /// unavailable. A port in use is never tolerated.
-pub(crate) fn forgiven(optional: bool, error: &io::Error) -> bool {
+pub(crate) fn is_tolerated(optional: bool, error: &io::Error) -> bool {
     use rustix::io::Errno;
     const MISSING: [Errno; 5] = [
         Errno::ADDRNOTAVAIL,
@@ -410,11 +410,11 @@ pub(crate) fn forgiven(optional: bool, error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ochre_config::{Config, Surroundings};
+    use ochre_config::{Config, Environment};
     use std::net::{TcpListener, TcpStream};
 
     fn settings(port: u16, bind: &[&str]) -> Settings {
-        let surroundings = Surroundings { cores: 1, folder: "/".into() };
+        let surroundings = Environment { cores: 1, dir: "/".into() };
         let mut settings = Settings::of(&Config::new(&surroundings));
         settings.port = port;
         settings.bind = bind.iter().map(|word| (*word).to_owned()).collect();
@@ -534,8 +534,8 @@ mod tests {
     #[test]
     fn a_unix_socket_gets_the_configured_permissions() {
         use std::os::unix::fs::PermissionsExt;
-        let folder = crate::testing::scratch_folder("unix");
-        let path = folder.join("s");
+        let dir = crate::testing::scratch_dir("unix");
+        let path = dir.join("s");
         let (_poll, listening) = listening();
         // A plain file is replaced.
         std::fs::write(&path, "x").unwrap();
@@ -552,6 +552,6 @@ mod tests {
         assert!(accepts(&listening));
         listening.close();
         assert!(listening.is_empty());
-        drop(std::fs::remove_dir_all(folder));
+        drop(std::fs::remove_dir_all(dir));
     }
 }

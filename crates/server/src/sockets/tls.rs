@@ -34,9 +34,9 @@ struct State {
     /// Metadata of the files at the last read attempt.
     stamp: Option<Stamp>,
     /// Time of the last file check, in Unix milliseconds.
-    looked_ms: i64,
+    checked_ms: i64,
     /// A file check is in progress.
-    looking: bool,
+    is_checking: bool,
 }
 
 /// The TLS acceptor and connector.
@@ -183,24 +183,24 @@ impl Tls {
 
         let version = {
             let mut state = self.state();
-            if state.looking || now_ms.abs_diff(state.looked_ms) < interval_ms {
+            if state.is_checking || now_ms.abs_diff(state.checked_ms) < interval_ms {
                 return;
             }
-            state.looking = true;
-            state.looked_ms = now_ms;
+            state.is_checking = true;
+            state.checked_ms = now_ms;
             state.version
         };
 
         let options = settings.options.clone();
         let started = instance::spawn("tls-reload", move || {
             self.reload(&options, wanted, version);
-            self.state().looking = false;
+            self.state().is_checking = false;
         });
         if let Err(error) = started {
             log::warning(&format!(
                 "Cannot check the TLS files for changes: failed to start a thread: {error}"
             ));
-            self.state().looking = false;
+            self.state().is_checking = false;
         }
     }
 
@@ -228,17 +228,17 @@ impl Tls {
 mod tests {
     use super::*;
     use crate::process::configuration::Disk;
-    use ochre_config::{Config, Surroundings};
+    use ochre_config::{Config, Environment};
     use ochre_net::tls::{SessionLimits, Verify};
 
     fn settings() -> Settings {
-        let surroundings = Surroundings { cores: 1, folder: "/".into() };
+        let surroundings = Environment { cores: 1, dir: "/".into() };
         Settings::of(&Config::new(&surroundings))
     }
 
     #[test]
     fn tls_directives_are_translated_to_options() {
-        let mut config = Config::new(&Surroundings { cores: 1, folder: "/".into() });
+        let mut config = Config::new(&Environment { cores: 1, dir: "/".into() });
         let mut options_after = |lines: &str| {
             ochre_config::parse::load(&mut config, lines.as_bytes(), &Disk).unwrap();
             Settings::of(&config).tls.options

@@ -98,7 +98,7 @@ fn report(error: anyhow::Error) -> ExitCode {
 fn run_server(mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
-    let folder = ochre_os::process::directory().unwrap_or_default();
+    let dir = ochre_os::process::directory().unwrap_or_default();
     let only_lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
     let recovery = take_recovery(&mut args)?;
     let (config, notices) = load(defaults()?, &args)?;
@@ -109,21 +109,21 @@ fn run_server(mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
         bail!("--recover-until replays the AOF and requires 'appendonly yes'");
     }
     let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
-    title::take(&config, mode, &folder);
+    title::take(&config, mode, &dir);
     crate::process::crash::install();
-    Ok(serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &folder))
+    Ok(serve::serve(config, &notices, bare, running::Purpose::Data(&recovery), &dir))
 }
 
 /// Runs as a sentinel until shutdown.
 fn run_sentinel(args: &[OsString]) -> ExitCode {
     // Loading the configuration changes the working directory.
-    let folder = ochre_os::process::directory().unwrap_or_default();
+    let dir = ochre_os::process::directory().unwrap_or_default();
     match crate::sentinel::configuration(args) {
         Ok((config, loaded)) => {
-            title::take(&config, "[sentinel]", &folder);
+            title::take(&config, "[sentinel]", &dir);
             crate::process::crash::install();
             let purpose = running::Purpose::Sentinel(&loaded);
-            serve::serve(config, &loaded.notices, false, purpose, &folder)
+            serve::serve(config, &loaded.notices, false, purpose, &dir)
         }
         Err(error) => report(error),
     }
@@ -135,11 +135,11 @@ fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     // If memory runs out, the kernel should end this process and not the server.
     #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
     drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
-    let (folder, options) = args.split_first().context("the held directory is missing")?;
+    let (dir, options) = args.split_first().context("the held directory is missing")?;
     let (config, _) = load(defaults()?, options)?;
     let settings = Settings::of(&config);
     let parts = running::assemble(config, &settings, &Manager::Nobody, false)?;
-    aof::extract::run(parts.engine, folder.as_ref())?;
+    aof::extract::run(parts.engine, dir.as_ref())?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use ochre_config::get_set::SetContext;
-use ochre_config::{Config, Settings, Surroundings, parse};
+use ochre_config::{Config, Environment, Settings, parse};
 use ochre_engine::actions::shutdown;
 use ochre_engine::commands::config;
 use ochre_engine::state::mailbox::Message;
@@ -27,7 +27,7 @@ use ochre_os::thread;
 
 use crate::process::configuration::{self, Disk, REPORTED_AS};
 use crate::process::instance::Instance;
-use crate::process::private_folder::PrivateFolder;
+use crate::process::private_dir::PrivateDir;
 use crate::process::supervise::Manager;
 use crate::sockets::listening::Early;
 use crate::start::host::{NotApplied, refused_if_embedded};
@@ -66,7 +66,7 @@ pub struct Ochre {
     /// Held while a port is opened, so that two callers get the same one.
     port: Mutex<()>,
     /// The server's private directory. Declared last so that it is removed last.
-    _folder: PrivateFolder,
+    _dir: PrivateDir,
 }
 
 impl Ochre {
@@ -89,9 +89,9 @@ impl Ochre {
     /// An option is invalid, saved data cannot be loaded, or a thread, memory or the socket cannot
     /// be allocated.
     pub fn with(options: &[&str]) -> io::Result<Ochre> {
-        let folder = PrivateFolder::new()?;
+        let dir = PrivateDir::new()?;
         let instance = Arc::new(Instance::default());
-        let started = instance.run(|| start(folder.path(), options));
+        let started = instance.run(|| start(dir.path(), options));
         let running = match started.unwrap_or_else(|stopped| Err(stopped.into())) {
             Ok(running) => running,
             Err(why) => {
@@ -100,7 +100,7 @@ impl Ochre {
             }
         };
         let url = url(&running.engine.settings());
-        Ok(Ochre { instance, running: Some(running), url, port: Mutex::new(()), _folder: folder })
+        Ok(Ochre { instance, running: Some(running), url, port: Mutex::new(()), _dir: dir })
     }
 
     /// Address for any client library: `redis+unix:///path/of/the/socket`, with the password if there is one.
@@ -156,13 +156,13 @@ fn ended(failure: Option<String>) -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, why)
 }
 
-fn start(folder: &Path, options: &[&str]) -> anyhow::Result<Running> {
+fn start(dir: &Path, options: &[&str]) -> anyhow::Result<Running> {
     if options.contains(&"-") {
         bail!("'-' (read the configuration from stdin) is not supported in an embedded server");
     }
 
-    let mut config = Config::new(&Surroundings { cores: 1, folder: folder.to_owned() });
-    let socket = folder.join("socket");
+    let mut config = Config::new(&Environment { cores: 1, dir: dir.to_owned() });
+    let socket = dir.join("socket");
     let defaults: [&[u8]; 8] = [
         b"--port",
         b"0",
@@ -266,8 +266,7 @@ mod tests {
 
     #[test]
     fn special_characters_in_the_url_are_percent_encoded() {
-        let mut settings =
-            Settings::of(&Config::new(&Surroundings { cores: 1, folder: "/".into() }));
+        let mut settings = Settings::of(&Config::new(&Environment { cores: 1, dir: "/".into() }));
         settings.unixsocket = Some("/tmp/a b%/s".into());
         assert_eq!(url(&settings), "redis+unix:///tmp/a%20b%25/s");
         settings.requirepass = b"p&q".to_vec();

@@ -44,8 +44,8 @@ use crate::persist::{load, save};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::usage::{executable, memory_max, processor_time, system_memory, system_name};
-use crate::process::{enter_folder, instance, log, open_files, reason, text_file};
+use crate::process::usage::{cpu_time, executable, memory_max, system_memory, system_name};
+use crate::process::{enter_dir, instance, log, open_files, reason, text_file};
 use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
 use crate::sockets::tls::{self, Tls};
@@ -80,7 +80,7 @@ pub(crate) struct Process {
     /// Whether startup has loaded the data.
     pub(crate) has_loaded: AtomicBool,
     /// Directory in use; `dir` may change it.
-    folder: Mutex<PathBuf>,
+    dir: Mutex<PathBuf>,
     /// Opens connections to the event loops, for the console and for recovery.
     entrance: &'static dyn Entrance,
     metrics: Port,
@@ -171,7 +171,7 @@ impl Process {
             startup_memory: ochre_base::memory::used(),
             directory_checks: crate::process::data_directory::Checks::default(),
             has_loaded: AtomicBool::new(false),
-            folder: Mutex::new(settings.dir.clone()),
+            dir: Mutex::new(settings.dir.clone()),
             manager: manager.clone(),
             entrance: shared,
             metrics: Port::default(),
@@ -209,10 +209,10 @@ impl Process {
     }
 
     /// Changes to the configured directory and returns the previous one.
-    fn change_folder(&self, settings: &Settings) -> io::Result<PathBuf> {
-        enter_folder(&settings.dir)?;
-        let mut folder = self.folder.lock();
-        Ok(std::mem::replace(&mut folder, settings.dir.clone()))
+    fn change_dir(&self, settings: &Settings) -> io::Result<PathBuf> {
+        enter_dir(&settings.dir)?;
+        let mut dir = self.dir.lock();
+        Ok(std::mem::replace(&mut dir, settings.dir.clone()))
     }
 
     /// Attaches the engine, which is constructed later than the host.
@@ -274,10 +274,10 @@ impl Process {
         instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
 
-    fn restore_folder(&self, before: PathBuf) {
+    fn restore_dir(&self, before: PathBuf) {
         // If the old directory has just disappeared, the only option is to stay in the new one.
-        if enter_folder(&before).is_ok() {
-            *self.folder.lock() = before;
+        if enter_dir(&before).is_ok() {
+            *self.dir.lock() = before;
         }
     }
 }
@@ -358,9 +358,8 @@ impl Process {
 
         let mut before = None;
         if changed.contains(&dir) {
-            before = Some(
-                self.change_folder(settings).map_err(|error| Cause::Directory(error).of(dir))?,
-            );
+            before =
+                Some(self.change_dir(settings).map_err(|error| Cause::Directory(error).of(dir))?);
         }
 
         let oom = const { table::id("oom-score-adj") };
@@ -373,7 +372,7 @@ impl Process {
                 Err(error) => {
                     log::warning(&format!("Unable to write oom_score_adj: {error}"));
                     if let Some(before) = before {
-                        self.restore_folder(before);
+                        self.restore_dir(before);
                     }
                     return Err(Cause::OomScore.of(id));
                 }
@@ -391,7 +390,7 @@ impl Process {
             && self.listening.change(settings).is_err()
         {
             if let Some(before) = before {
-                self.restore_folder(before);
+                self.restore_dir(before);
             }
             if let Some(before) = oom_before {
                 // Restores a value that the kernel accepted before.
@@ -465,18 +464,18 @@ impl Host for Process {
             listeners: self.listening.describe(),
             startup_memory: self.startup_memory,
             loops_cpu: self.pool.time.seconds(),
-            cpu: processor_time(),
+            cpu: cpu_time(),
             certificate_expiry_s: self.listening.tls.expiry_s(),
             ..self.fixed.clone()
         }
     }
 
-    fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+    fn spawn_blocking(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         instance::spawn(name, work)
     }
 
     fn takes_long(&self, event_loop: u16) {
-        self.pool.hurry(event_loop);
+        self.pool.request_hand_off(event_loop);
     }
 
     fn log_at(&self, level: LogLevel, text: &str) {
@@ -575,7 +574,7 @@ impl Storage for Process {
     }
 
     fn write_log(&self, engine: &Engine, settings: &Settings) {
-        self.aof.secure(engine, settings);
+        self.aof.flush(engine, settings);
     }
 
     fn sync_log(&self, engine: &Engine) -> io::Result<()> {
@@ -616,7 +615,7 @@ impl Storage for Process {
     }
 
     fn release_files(&self, hold: &Hold) {
-        holds::remove(&hold.folder);
+        holds::remove(&hold.dir);
     }
 
     fn undo(
@@ -624,12 +623,12 @@ impl Storage for Process {
         engine: &'static Engine,
         deletion: Deletion,
         user: Arc<User>,
-        asker: &ClientInfo,
+        requester: &ClientInfo,
     ) -> Result<(), ReplyError> {
         // The client has passed protected mode with its own connection.
-        let addresses = (asker.addr.clone(), asker.laddr.clone());
+        let addresses = (requester.addr.clone(), requester.laddr.clone());
         let guest = Guest { name: "recovery", addresses, is_local: true, user };
-        undo::start(engine, self.entrance, deletion, guest, events::who(asker))
+        undo::start(engine, self.entrance, deletion, guest, events::who(requester))
             .map_err(|error| ReplyError::new(format!("ERR {error}")))
     }
 }

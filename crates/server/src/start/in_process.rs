@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ochre_base::rng::Rng;
-use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::process;
 use ochre_engine::session::Session;
@@ -88,8 +88,8 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
 
 /// An engine with `threads` loops, none of which runs.
 fn engine(threads: usize) -> anyhow::Result<Parts> {
-    let folder = std::env::temp_dir();
-    let mut config = Config::new(&Surroundings { cores: threads, folder });
+    let dir = std::env::temp_dir();
+    let mut config = Config::new(&Environment { cores: threads, dir });
     config.replace(const { table::id("io-threads") }, Value::Int(threads as i64));
     let settings = Settings::of(&config);
     // Match the server's default.
@@ -110,11 +110,11 @@ struct Driver {
 
 impl Driver {
     fn new(parts: &Parts, index: usize) -> Self {
-        let bin = LazyFree::inline();
+        let lazy_free = LazyFree::inline();
         Self {
             engine: parts.engine,
             shared: parts.shared,
-            worker: Worker::new(parts.engine, index as u16, bin, parts.seed ^ index as u64),
+            worker: Worker::new(parts.engine, index as u16, lazy_free, parts.seed ^ index as u64),
             session: Session::new(ClientInfo::internal().into(), true),
             parser: Parser::new(),
             out: Output::default(),

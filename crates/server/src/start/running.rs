@@ -24,7 +24,7 @@ use ochre_os::sync::Mutex;
 
 use crate::cluster::driver::Driver;
 use crate::event_loop::defrag::Defragmenter;
-use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
+use crate::event_loop::{EventLoop, LoopInbox, LoopPoll, Shared, ThreadPool};
 use crate::link::group::GroupSwitch;
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, holds};
@@ -35,7 +35,7 @@ use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::{
-    allocator, instance, log, reason, show_logo, signals, unfinished_snapshot, usage,
+    allocator, instance, log, log_banner, reason, signals, unfinished_snapshot, usage,
 };
 use crate::sentinel::{self, Watcher};
 use crate::sockets::listening::{Early, Listening};
@@ -91,11 +91,11 @@ pub(crate) fn assemble(
 
     let mut polls = Vec::new();
     let mut mailboxes = Vec::new();
-    let mut intakes = Vec::new();
+    let mut inboxes = Vec::new();
     for _ in 0..settings.io_threads.max(1) {
         let poll = LoopPoll::new()?;
         mailboxes.push(Mailbox::new(Box::new(poll.waker())));
-        intakes.push(Intake::new(poll.waker()));
+        inboxes.push(LoopInbox::new(poll.waker()));
         polls.push(poll);
     }
 
@@ -103,9 +103,9 @@ pub(crate) fn assemble(
         clock: Clock::new(),
         // Loop 0 accepts.
         listening: Listening::new(polls[0].registry().try_clone()?),
-        pool: ThreadPool::new(intakes.len()),
-        client_memory: (0..intakes.len()).map(|_| AtomicI64::new(0)).collect(),
-        intakes,
+        pool: ThreadPool::new(inboxes.len()),
+        client_memory: (0..inboxes.len()).map(|_| AtomicI64::new(0)).collect(),
+        inboxes,
         aof: Aof::default(),
         identity: IdentityFile::default(),
         group: GroupSwitch::default(),
@@ -216,7 +216,7 @@ pub(crate) fn start(
 pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
     shared.aof.close();
     shared.listening.close();
-    for intake in &shared.intakes {
+    for intake in &shared.inboxes {
         intake.clear();
     }
     engine.free();
@@ -269,7 +269,7 @@ impl Running {
         let mode = if settings.cluster.enabled { "cluster" } else { self.engine.mode() };
         log::notice(&format!("Running mode={mode}, port={port}, {loops} event loops."));
         if settings.always_show_logo {
-            show_logo(mode, i64::from(port));
+            log_banner(mode, i64::from(port));
         }
         let tls = Tls::prepare(settings)
             .map_err(|_| anyhow::anyhow!("Failed to configure TLS. Check logs for more info."))?;
@@ -351,7 +351,7 @@ impl Running {
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
         let until = recovery.until.as_ref();
         let loaded = match &recovery.from {
-            Some(folder) => recover::load_copy(engine, folder, until).map_err(anyhow::Error::from),
+            Some(dir) => recover::load_copy(engine, dir, until).map_err(anyhow::Error::from),
             None if settings.append_only => shared.aof.start(engine, &now, until),
             None => load::at_start(engine, began, &now),
         };
@@ -409,17 +409,17 @@ impl Running {
         // Once a loop runs, only CONFIG SET may change the ports.
         let settings = &engine.settings();
         self.host.open_web(engine, settings).map_err(|refused| io::Error::other(refused.cause))?;
-        let (bin, queue) = LazyFree::with_thread();
+        let (lazy_free, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
         for (index, poll) in polls.into_iter().enumerate() {
             let worker =
-                Worker::new(engine, index as u16, bin.clone(), seed ^ (index as u64) << 32);
+                Worker::new(engine, index as u16, lazy_free.clone(), seed ^ (index as u64) << 32);
             EventLoop::new(engine, shared, poll, worker).start()?;
         }
         // The watchdog, and its successor. Starting that one during the first slow command would
         // take its memory from the keys of a full cache.
         for spare in 1..=2 {
-            let worker = Worker::new(engine, 0, bin.clone(), seed ^ spare);
+            let worker = Worker::new(engine, 0, lazy_free.clone(), seed ^ spare);
             EventLoop::spare(engine, shared, worker).start()?;
         }
         Ok(())
@@ -466,7 +466,7 @@ fn join_cluster(
             let (runtime, version) = engine.versioned_runtime();
             (version, runtime.settings.clone())
         }),
-        stands_still: Box::new(|| engine.primary_link.is_halted()),
+        is_suspended: Box::new(|| engine.primary_link.is_halted()),
         seed,
     };
     let driver = Driver::new(parts)?;

@@ -21,17 +21,17 @@ use crate::start::running;
 use crate::start::running::Purpose;
 
 /// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
-/// `folder` is the directory that the process was started in.
+/// `dir` is the directory that the process was started in.
 pub(crate) fn serve(
     config: Config,
     notices: &[Notice],
     bare: bool,
     purpose: Purpose<'_>,
-    folder: &Path,
+    dir: &Path,
 ) -> ExitCode {
     let error = match run(config, notices, bare, purpose) {
         Ok(false) => return ExitCode::SUCCESS,
-        Ok(true) => restart(folder),
+        Ok(true) => restart(dir),
         Err(error) => error,
     };
     log::warning(&error.to_string());
@@ -39,11 +39,11 @@ pub(crate) fn serve(
 }
 
 /// Executes this program again with the same arguments. Returns only if that fails.
-fn restart(folder: &Path) -> anyhow::Error {
+fn restart(dir: &Path) -> anyhow::Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     let error = match std::env::current_exe() {
-        Ok(program) => Command::new(program).arg0(name).args(args).current_dir(folder).exec(),
+        Ok(program) => Command::new(program).arg0(name).args(args).current_dir(dir).exec(),
         Err(error) => error,
     };
     anyhow::anyhow!("Can't restart: {error}")

@@ -197,7 +197,7 @@ fn screen(engine: &Engine, body: &[u8], may_change: bool) -> Result<Vec<u8>, Res
                     403,
                     &format!("{name} is not available in the console."),
                 ));
-            } else if !may_change && !only_looks(row, &args) {
+            } else if !may_change && !is_read_only(row, &args) {
                 return Err(Response::text(423, &format!("{name} needs \"Allow changes\".")));
             }
         }
@@ -206,7 +206,7 @@ fn screen(engine: &Engine, body: &[u8], may_change: bool) -> Result<Vec<u8>, Res
     Ok(screened)
 }
 
-fn only_looks(row: &Row, args: &[&[u8]]) -> bool {
+fn is_read_only(row: &Row, args: &[&[u8]]) -> bool {
     let flags = row.spec.flags;
     match row.run {
         Run::Data => !flags.contains(Flags::WRITE),

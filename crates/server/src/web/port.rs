@@ -17,7 +17,7 @@ use super::exchange::{Exchange, Progress};
 use super::{Site, Unprotected};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
-use crate::sockets::listening::forgiven;
+use crate::sockets::listening::is_tolerated;
 use crate::sockets::tls::Tls;
 
 const CONNECTIONS_MAX: usize = 64;
@@ -123,7 +123,7 @@ fn listen(
         }
         match Listener::tcp(addr.ip, place.port, BACKLOG) {
             Ok(listener) => listeners.push(listener),
-            Err(error) if forgiven(addr.optional, &error) => continue,
+            Err(error) if is_tolerated(addr.optional, &error) => continue,
             Err(error) => return Err(Cause::Listen { word: word.clone(), error }),
         }
         first = first.or(Some((addr.ip, place.port).into()));

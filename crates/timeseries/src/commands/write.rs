@@ -47,7 +47,7 @@ fn put_new(ctx: &mut Ctx<'_>, options: Options<'_>) -> Result<Vec<String>> {
         !options.has("UNCOMPRESSED") && (options.has("COMPRESSED") || defaults.compresses_series);
     add("ENCODING", true, if compresses { "COMPRESSED" } else { "UNCOMPRESSED" }.into());
     // The writer of a log has left out what it ignored. A replay must not ignore more.
-    let ignores = !env.is_obeyed && (defaults.ignored_ms > 0 || defaults.ignored_value > 0.0);
+    let ignores = !env.is_replayed && (defaults.ignored_ms > 0 || defaults.ignored_value > 0.0);
     add("IGNORE", ignores, format!("{} {:e}", defaults.ignored_ms, defaults.ignored_value));
     let words = Vec::from_iter(
         added.split_whitespace().map(str::as_bytes).chain(options.words.iter().copied()),

@@ -416,7 +416,10 @@ fn change_group(group: &mut Group, id: StreamId, rng: &mut Rng) {
             let (owner, _) = group.add_consumer(&name, rng.below(9) as i64);
             let owner = (rng.below(9) > 0).then_some(owner);
             group.last_id = id;
-            group.pend(id, Pending { delivered_ms: rng.below(9) as i64, deliveries: 1, owner });
+            group.set_pending(
+                id,
+                Pending { delivered_ms: rng.below(9) as i64, deliveries: 1, owner },
+            );
         }
         _ => {
             group.acknowledge(id);

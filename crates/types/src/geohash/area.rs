@@ -36,12 +36,12 @@ const AROUND: [(i32, i32); 9] =
 /// The shape of a search area. Lengths are in metres.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
-    /// A circle around the centre.
+    /// A circle around the center.
     Circle {
         /// Radius in metres.
         radius: f64,
     },
-    /// An axis-aligned rectangle around the centre.
+    /// An axis-aligned rectangle around the center.
     Box {
         /// West-east extent in metres.
         width: f64,
@@ -52,10 +52,10 @@ pub enum Shape {
     Polygon(Vec<Position>),
 }
 
-/// A geographic search area: a shape and its centre.
+/// A geographic search area: a shape and its center.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Area {
-    centre: Position,
+    center: Position,
     shape: Shape,
 }
 
@@ -69,48 +69,48 @@ struct Bounds {
 }
 
 impl Area {
-    /// Creates a circular or rectangular area around `centre`.
-    pub fn around(centre: Position, shape: Shape) -> Self {
-        Self { centre, shape }
+    /// Creates a circular or rectangular area around `center`.
+    pub fn around(center: Position, shape: Shape) -> Self {
+        Self { center, shape }
     }
 
     /// Creates a polygonal area. Distances are measured from its centroid.
     pub fn polygon(corners: Vec<Position>) -> Self {
-        Self { centre: centroid(&corners), shape: Shape::Polygon(corners) }
+        Self { center: centroid(&corners), shape: Shape::Polygon(corners) }
     }
 
-    /// Distance from the centre to `at` in metres; `None` if `at` is outside the area.
+    /// Distance from the center to `at` in metres; `None` if `at` is outside the area.
     pub fn distance(&self, at: Position) -> Option<f64> {
-        let centre = self.centre;
+        let center = self.center;
         match &self.shape {
             Shape::Circle { radius } => {
-                let far = distance(centre, at);
+                let far = distance(center, at);
                 (far <= *radius).then_some(far)
             }
             Shape::Box { width, height } => {
-                if distance_north(at, centre) > height / 2.0 {
+                if distance_north(at, center) > height / 2.0 {
                     return None;
                 }
-                let beside = Position { longitude: centre.longitude, ..at };
+                let beside = Position { longitude: center.longitude, ..at };
                 let within = distance(at, beside) <= width / 2.0;
-                within.then(|| distance(centre, at))
+                within.then(|| distance(center, at))
             }
-            Shape::Polygon(corners) => is_within(at, corners).then(|| distance(centre, at)),
+            Shape::Polygon(corners) => is_within(at, corners).then(|| distance(center, at)),
         }
     }
 
     /// The half-open score ranges to search for positions in the area.
     pub fn cover(&self) -> SmallVec<[Range<u64>; 9]> {
         let bounds = self.bounds();
-        let mut steps = estimate_steps(self.reach(&bounds), self.centre.latitude);
-        let mut cell = MAP.cell(self.centre, steps);
+        let mut steps = estimate_steps(self.reach(&bounds), self.center.latitude);
+        let mut cell = MAP.cell(self.center, steps);
         let grows = |cell| match &self.shape {
             Shape::Polygon(_) => !reaches(cell, &bounds),
             Shape::Circle { .. } | Shape::Box { .. } => self.is_short(cell, &bounds),
         };
         while steps > 1 && grows(cell) {
             steps -= 1;
-            cell = MAP.cell(self.centre, steps);
+            cell = MAP.cell(self.center, steps);
             if !matches!(self.shape, Shape::Polygon(_)) {
                 break;
             }
@@ -118,7 +118,7 @@ impl Area {
         cells(cell, &bounds)
     }
 
-    /// The area's maximum distance from its centre.
+    /// The area's maximum distance from its center.
     fn reach(&self, bounds: &Bounds) -> f64 {
         match self.shape {
             Shape::Circle { radius } => radius,
@@ -133,7 +133,7 @@ impl Area {
                     (bounds.east, bounds.north),
                 ];
                 let far = corners.map(|(longitude, latitude)| {
-                    distance(self.centre, Position { longitude, latitude })
+                    distance(self.center, Position { longitude, latitude })
                 });
                 far.into_iter().fold(0.0, f64::max)
             }
@@ -146,7 +146,7 @@ impl Area {
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
             Shape::Polygon(corners) => return bounds_of(corners),
         };
-        let Position { longitude, latitude } = self.centre;
+        let Position { longitude, latitude } = self.center;
         let north = (height / RADIUS).to_deg();
         // A degree is shortest on the side that is nearer to a pole.
         let side = if latitude < 0.0 { latitude - north } else { latitude + north };
@@ -217,7 +217,7 @@ fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
         let bits = cell.moved(way.0, way.1).bits();
         let shift = 2 * (STEPS - cell.steps);
         let range = bits << shift..(bits + 1) << shift;
-        // On a coarse grid, neighbours can coincide. As in Redis, the centre cell is not
+        // On a coarse grid, neighbours can coincide. As in Redis, the center cell is not
         // deduplicated.
         if i > 1 && ranges.len() > 1 && ranges.last() == Some(&range) {
             continue;

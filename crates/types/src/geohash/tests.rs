@@ -44,23 +44,23 @@ proptest! {
 
     #[test]
     fn the_score_ranges_cover_every_position_in_an_area(
-        centre in inland(), size in 1.0f64..3e6, flat in 0.2f64..5.0, east in -1.2f64..1.2, north in -1.2f64..1.2,
+        center in inland(), size in 1.0f64..3e6, flat in 0.2f64..5.0, east in -1.2f64..1.2, north in -1.2f64..1.2,
     ) {
         // Positions around the edge of the area.
         let degrees = size / 111_000.0;
         let place = at(
-            (centre.longitude + east * degrees / centre.latitude.to_rad().cos()).clamp(-180.0, 180.0),
-            (centre.latitude + north * degrees).clamp(-85.0, 85.0),
+            (center.longitude + east * degrees / center.latitude.to_rad().cos()).clamp(-180.0, 180.0),
+            (center.latitude + north * degrees).clamp(-85.0, 85.0),
         );
         let place = decode(encode(place) as f64);
         let corners = vec![
-            at(centre.longitude - degrees, centre.latitude - degrees / 3.0),
-            at(centre.longitude + degrees, centre.latitude - degrees),
-            at(centre.longitude, (centre.latitude + degrees).min(85.0)),
+            at(center.longitude - degrees, center.latitude - degrees / 3.0),
+            at(center.longitude + degrees, center.latitude - degrees),
+            at(center.longitude, (center.latitude + degrees).min(85.0)),
         ];
         for area in [
-            Area::around(centre, Shape::Circle { radius: size }),
-            Area::around(centre, Shape::Box { width: size, height: size / flat }),
+            Area::around(center, Shape::Circle { radius: size }),
+            Area::around(center, Shape::Box { width: size, height: size / flat }),
             Area::polygon(corners),
         ] {
             if area.distance(place).is_some() {

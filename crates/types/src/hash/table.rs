@@ -467,7 +467,7 @@ impl HashTable {
         let mut copied = Copied::new();
         let mut next = 0;
         if let Some(capture) = &self.capture.0 {
-            self.table.fetch_ahead(capture.cursor, |value| {
+            self.table.prefetch_scan(capture.cursor, |value| {
                 self.arena.bytes(Ref::from_raw(value)).first().into_iter().for_each(prefetch);
             });
         }
@@ -476,7 +476,7 @@ impl HashTable {
             next = self.table.scan(capture.cursor, Fields(&self.arena), |value| {
                 let block = fields.block(value);
                 let hash = hash(block.name);
-                if capture.is_to_give(position(hash), hash, block.name) {
+                if capture.must_emit(position(hash), hash, block.name) {
                     copied.push(block.name, [&block.expiry.to_le_bytes(), block.value]);
                 }
             });

@@ -91,13 +91,13 @@ impl<'a> ListRef<'a> {
 
     /// Calls `found` with the index of each element equal to `text`, as LPOS does. Starts at match
     /// `rank` (1 is the first from the head, -1 from the tail). Stops after `most` matches or
-    /// `looks` elements; 0 means no limit.
+    /// `max_len` elements; 0 means no limit.
     pub fn positions(
         self,
         text: &[u8],
         rank: i64,
         most: usize,
-        looks: usize,
+        max_len: usize,
         mut found: impl FnMut(usize),
     ) {
         let len = self.len();
@@ -108,12 +108,12 @@ impl<'a> ListRef<'a> {
         let wanted = Entry::of(text);
         let unbounded = |n: usize| if n == 0 { usize::MAX } else { n };
         let mut most = unbounded(most);
-        let looks = unbounded(looks).min(len);
+        let max_len = unbounded(max_len).min(len);
         let mut skipped = rank.unsigned_abs().saturating_sub(1);
 
         let backwards = rank < 0;
         let elements =
-            if backwards { self.range_rev(len - 1, looks) } else { self.range(0, looks) };
+            if backwards { self.range_rev(len - 1, max_len) } else { self.range(0, max_len) };
         for (step, entry) in elements.enumerate() {
             if entry != wanted {
                 continue;

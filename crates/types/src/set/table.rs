@@ -279,7 +279,7 @@ impl SetTable {
         // Integers are stored inline in the table, so only strings need prefetching.
         if let Some(capture) = self.capture.0.as_ref().filter(|capture| capture.cursor >= IN_TEXTS)
         {
-            self.texts.fetch_ahead(capture.cursor & !IN_TEXTS, |value| {
+            self.texts.prefetch_scan(capture.cursor & !IN_TEXTS, |value| {
                 self.arena.bytes(Ref::from_raw(value)).first().into_iter().for_each(prefetch);
             });
         }
@@ -289,7 +289,7 @@ impl SetTable {
             next = self.scan(capture.cursor, |member| {
                 let text = member.text(&mut room);
                 let hash = hash(text);
-                if capture.is_to_give(position_of(member, hash), hash, text) {
+                if capture.must_emit(position_of(member, hash), hash, text) {
                     copied.push(text, [&[], &[]]);
                 }
             });

@@ -52,7 +52,7 @@ fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
 /// hash. The iterator ends early if the read command was stopped.
 pub(super) fn cells(item: &[u8], width: u64, depth: u64) -> impl Iterator<Item = usize> {
     (0..depth)
-        .take_while(|_| ochre_base::token::goes_on(1 + item.len() / 16))
+        .take_while(|_| ochre_base::token::should_continue(1 + item.len() / 16))
         .map(move |row| (row * width + u64::from(murmur32(item, row as u32)) % width) as usize)
 }
 

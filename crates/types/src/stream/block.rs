@@ -17,7 +17,7 @@
 //!
 //! Invariants: ids ascend; `live + dead` entries are in `body` after `start`; a block whose entries
 //! are all dead is dropped by its stream. A lookup scans the block, resuming from the previous
-//! lookup (`lately`) when possible: entries never move, and most readers advance sequentially.
+//! lookup (`last_lookup`) when possible: entries never move, and most readers advance sequentially.
 //!
 //! Source: the stream values of RDB files of Redis 7.0.
 
@@ -75,7 +75,7 @@ pub struct Block {
     /// Number of listpack elements in `body`.
     elements: u32,
     /// Search hint: offset of a recently found entry.
-    lately: Hint,
+    last_lookup: Hint,
 }
 
 /// An entry offset used as a search hint; 0 for none. Readers may overwrite each other's hint.
@@ -181,7 +181,7 @@ impl Block {
             live: 0,
             dead: 0,
             elements: fields as u32 + 2,
-            lately: Hint::default(),
+            last_lookup: Hint::default(),
         }
     }
 
@@ -270,7 +270,7 @@ impl Block {
             self.dead -= 1;
             self.body.truncate(place.at);
         }
-        self.lately = Hint::default();
+        self.last_lookup = Hint::default();
     }
 
     fn has_fields(&self, pairs: &[&[u8]]) -> bool {
@@ -299,8 +299,8 @@ impl Block {
 
     /// The first entry with this id or a higher one, deleted or not.
     pub(super) fn seek(&self, id: StreamId) -> Option<EntryHeader> {
-        let lately = self.lately.0.load(Ordering::Relaxed) as usize;
-        let near = if lately > 0 { self.place(lately) } else { None };
+        let last_lookup = self.last_lookup.0.load(Ordering::Relaxed) as usize;
+        let near = if last_lookup > 0 { self.place(last_lookup) } else { None };
         let mut place = match near.filter(|place| place.id <= id) {
             Some(place) => place,
             None => self.place(self.first_at())?,
@@ -308,7 +308,7 @@ impl Block {
         while place.id < id {
             place = self.place(place.next)?;
         }
-        self.lately.0.store(place.at as u32, Ordering::Relaxed);
+        self.last_lookup.0.store(place.at as u32, Ordering::Relaxed);
         Some(place)
     }
 
@@ -370,7 +370,7 @@ impl Block {
     }
 
     /// Marks an entry as deleted. Returns false if it already was.
-    pub(super) fn kill(&mut self, place: &EntryHeader) -> bool {
+    pub(super) fn mark_deleted(&mut self, place: &EntryHeader) -> bool {
         if place.deleted {
             return false;
         }
@@ -420,7 +420,7 @@ impl Block {
             live: 0,
             dead: 0,
             elements: fields.checked_add(2)?,
-            lately: Hint::default(),
+            last_lookup: Hint::default(),
         };
 
         let mut at = start;
@@ -430,7 +430,7 @@ impl Block {
             let values = place.fields.checked_mul(if place.same { 1 } else { 2 })?;
             let pieces = values.checked_add(if place.same { 3 } else { 4 })?;
             let sound = last.is_none_or(|last| last < place.id) && place.id >= master;
-            // `kill` sets a flag in place, so the flags must be encoded as one literal byte.
+            // `mark_deleted` sets a flag in place, so the flags must be encoded as one literal byte.
             let flags_fit = block.body[place.at] <= (DELETED | SAME_FIELDS) as u8;
             if !sound || !flags_fit || block.place_before(place.next)?.at != at {
                 return None;

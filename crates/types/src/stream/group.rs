@@ -176,7 +176,7 @@ impl Group {
     }
 
     /// Inserts or updates a pending entry, including its owner.
-    pub fn pend(&mut self, id: StreamId, now: Pending) {
+    pub fn set_pending(&mut self, id: StreamId, now: Pending) {
         let old = self.pending.insert(id, now);
         if let Some(capture) = &mut self.capture.0 {
             capture.keep(id, old);

@@ -170,11 +170,11 @@ proptest! {
                 0..=2 => {
                     let (owner, _) = group.add_consumer(&name(who), ms);
                     let pending = Pending { delivered_ms: ms, deliveries: 1, owner: Some(owner) };
-                    group.pend(entry, pending);
+                    group.set_pending(entry, pending);
                     model.insert(entry, (Some(who), ms, 1));
                 }
                 3 => {
-                    group.pend(entry, Pending { delivered_ms: 0, deliveries: 9, owner: None });
+                    group.set_pending(entry, Pending { delivered_ms: 0, deliveries: 9, owner: None });
                     model.insert(entry, (None, 0, 9));
                 }
                 4 => prop_assert_eq!(group.acknowledge(entry), model.remove(&entry).is_some()),
@@ -260,7 +260,7 @@ fn group_references_obey_keepref_delref_and_acked() {
         let (owner, _) = group.add_consumer(b"c", 0);
         for n in [2, 3, 7] {
             let owner = Some(owner);
-            group.pend(id(n), Pending { delivered_ms: 1, deliveries: 1, owner });
+            group.set_pending(id(n), Pending { delivered_ms: 1, deliveries: 1, owner });
         }
         stream.add_group(b"g", group);
         let bound = Bound::From(id(10));
@@ -282,7 +282,7 @@ fn a_trim_that_respects_references_equals_an_exact_trim_by_id() {
         let make = || {
             let mut stream = numbered(10, SMALL);
             let mut group = Group::new(id(10), None);
-            group.pend(id(6), Pending { delivered_ms: 0, deliveries: 1, owner: None });
+            group.set_pending(id(6), Pending { delivered_ms: 0, deliveries: 1, owner: None });
             stream.add_group(b"g", group);
             stream
         };
@@ -346,7 +346,7 @@ fn a_trim_keeps_the_references_to_deleted_entries_in_any_block() {
     for deleted in 1..10 {
         let mut stream = numbered(10, SMALL);
         let mut group = Group::new(id(10), None);
-        group.pend(id(deleted), Pending { delivered_ms: 1, deliveries: 1, owner: None });
+        group.set_pending(id(deleted), Pending { delivered_ms: 1, deliveries: 1, owner: None });
         stream.add_group(b"g", group);
         stream.delete(id(deleted));
         let bound = Bound::From(id(10));

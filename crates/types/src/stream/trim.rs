@@ -77,7 +77,7 @@ impl Stream {
         let Some((&master, block)) = self.blocks.range(..=id).next_back() else { return false };
         let Some(place) = block.find(id).filter(|place| !place.deleted) else { return false };
         self.keep_block(master);
-        self.kill(master, &[place]);
+        self.mark_deleted(master, &[place]);
         self.max_deleted_id = self.max_deleted_id.max(id);
         if id == self.first_id || self.len == 0 {
             self.find_first();
@@ -86,10 +86,10 @@ impl Stream {
     }
 
     /// Marks live entries of one block as deleted. Removes the block if they were its last.
-    fn kill(&mut self, master: StreamId, places: &[EntryHeader]) {
+    fn mark_deleted(&mut self, master: StreamId, places: &[EntryHeader]) {
         let live = self.blocks.edit(master, |block| {
             for place in places {
-                block.kill(place);
+                block.mark_deleted(place);
             }
             block.live()
         });
@@ -144,7 +144,7 @@ impl Stream {
     }
 
     /// Whether a whole block can be trimmed.
-    fn may_go(&self, block: &Block, bound: Bound) -> bool {
+    fn can_trim_block(&self, block: &Block, bound: Bound) -> bool {
         match bound {
             Bound::Count(max) => {
                 self.len.checked_sub(block.live() as u64).is_some_and(|n| n >= max)
@@ -168,7 +168,7 @@ impl Stream {
                 break;
             }
 
-            if self.may_go(block, trim.bound) {
+            if self.can_trim_block(block, trim.bound) {
                 if remove {
                     // References to deleted entries stay, so that the result is the same for any blocks.
                     let first = block.place(block.first_at());
@@ -197,12 +197,12 @@ impl Stream {
     fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
         let Some(block) = self.blocks.get(&master) else { return false };
 
-        let mut doomed = SmallVec::<[EntryHeader; 4]>::new();
+        let mut to_delete = SmallVec::<[EntryHeader; 4]>::new();
         let mut at = block.first_at();
         let mut has_stopped = false;
         while let Some(place) = block.place(at) {
             has_stopped = match trim.bound {
-                Bound::Count(max) => self.len - doomed.len() as u64 <= max,
+                Bound::Count(max) => self.len - to_delete.len() as u64 <= max,
                 Bound::From(id) => place.id >= id,
             };
             if has_stopped {
@@ -212,14 +212,14 @@ impl Stream {
             at = place.next;
             let is_needed = || trim.references == References::Respect && self.is_needed(place.id);
             if !place.deleted && !is_needed() {
-                doomed.push(place);
+                to_delete.push(place);
             }
         }
 
         self.keep_block(master);
-        self.kill(master, &doomed);
-        trimmed.count += doomed.len() as u64;
-        for place in &doomed {
+        self.mark_deleted(master, &to_delete);
+        trimmed.count += to_delete.len() as u64;
+        for place in &to_delete {
             match trim.references {
                 References::Keep => {}
                 References::Remove => self.forget(place.id, &mut trimmed.released),
@@ -238,7 +238,7 @@ impl Stream {
             && let Some((&master, block)) = self.blocks.range(from..).next()
         {
             let over = trim.limit > 0 && trimmed.count + block.live() as u64 > trim.limit;
-            let whole = self.may_go(block, trim.bound);
+            let whole = self.can_trim_block(block, trim.bound);
             if trim.approximate && (over || !whole) {
                 break;
             }

@@ -4,7 +4,7 @@
 //! 0..48    12 values (u32)
 //! 48..60   12 tags (u8): eight bits of the hash, compared before a value is followed
 //! 60..64   a little-endian word: bit i says that lane i is taken; bit 12 + i that its value is a guest, whose home is
-//!          an earlier bucket; the upper eight count the values at home here that lie in a later one (`away`)
+//!          an earlier bucket; the upper eight count the values at home here that lie in a later one (`overflow_count`)
 //! ```
 //!
 //! The sixteen bytes from 48 on are loaded at once and compared with SSE2 where available; the
@@ -18,7 +18,7 @@ const ALL_LANES: u32 = (1 << LANES) - 1;
 #[derive(Clone)]
 pub(super) struct Bucket {
     values: [u32; LANES],
-    /// Tags, then the word of `used`, `guests` and `away`.
+    /// Tags, then the word of `used`, `displaced_mask` and `overflow_count`.
     meta: [u8; 16],
 }
 
@@ -46,21 +46,21 @@ impl Bucket {
     /// Bit i is set if position i holds a value displaced from an earlier bucket. Avoids reading
     /// its key to find out.
     #[inline]
-    pub(super) fn guests(&self) -> u32 {
+    pub(super) fn displaced_mask(&self) -> u32 {
         self.word() >> LANES & ALL_LANES
     }
 
     /// Number of values displaced from this bucket into later ones.
     #[inline]
-    pub(super) fn away(&self) -> u8 {
+    pub(super) fn overflow_count(&self) -> u8 {
         self.meta[15]
     }
 
-    pub(super) fn add_away(&mut self) {
+    pub(super) fn increment_overflow(&mut self) {
         self.meta[15] += 1;
     }
 
-    pub(super) fn sub_away(&mut self) {
+    pub(super) fn decrement_overflow(&mut self) {
         self.meta[15] -= 1;
     }
 
@@ -82,7 +82,7 @@ impl Bucket {
 
     /// Stores a value at a free position and returns that position; `None` if the bucket is full.
     #[inline]
-    pub(super) fn put(&mut self, tag: u8, value: u32, is_guest: bool) -> Option<usize> {
+    pub(super) fn put(&mut self, tag: u8, value: u32, is_displaced: bool) -> Option<usize> {
         let free = !self.used() & ALL_LANES;
         if free == 0 {
             return None;
@@ -90,7 +90,7 @@ impl Bucket {
         let lane = free.trailing_zeros() as usize;
         self.values[lane] = value;
         self.meta[lane] = tag;
-        self.set_word(self.word() | 1 << lane | u32::from(is_guest) << (LANES + lane));
+        self.set_word(self.word() | 1 << lane | u32::from(is_displaced) << (LANES + lane));
         Some(lane)
     }
 
@@ -156,10 +156,10 @@ mod tests {
             assert_eq!(bucket.put(7, i, i % 2 == 1), Some(i as usize));
         }
         assert_eq!(bucket.put(7, 12, false), None);
-        bucket.add_away();
-        assert_eq!((bucket.guests(), bucket.away()), (0b1010_1010_1010, 1));
+        bucket.increment_overflow();
+        assert_eq!((bucket.displaced_mask(), bucket.overflow_count()), (0b1010_1010_1010, 1));
         bucket.clear(5);
-        assert_eq!((bucket.guests(), bucket.away()), (0b1010_1000_1010, 1));
+        assert_eq!((bucket.displaced_mask(), bucket.overflow_count()), (0b1010_1000_1010, 1));
         assert_eq!(bucket.matches(7), ALL_LANES & !(1 << 5));
         assert_eq!(bucket.put(9, 99, false), Some(5));
         assert_eq!(bucket.value(5), 99);

@@ -241,7 +241,7 @@ impl Table {
             }
             let sparse = segment.count() * 2 < segment.capacity();
             if sparse && segment.spilled() < BUCKETS || segment.depth == DEPTH_MAX {
-                return segment.put_aside(hash, value);
+                return segment.push_spill(hash, value);
             }
             if segment.buckets.len() < BUCKETS {
                 self.grow(index, keyed);
@@ -440,7 +440,7 @@ impl Table {
 
     /// Prefetches the buckets of the next scan steps, then calls `fetch` to prefetch their values.
     /// Avoids one cache miss per value.
-    pub fn fetch_ahead(&self, cursor: u64, mut fetch: impl FnMut(u32)) {
+    pub fn prefetch_scan(&self, cursor: u64, mut fetch: impl FnMut(u32)) {
         if self.len == 0 {
             return;
         }
@@ -590,7 +590,7 @@ impl Table {
 
 fn place(segment: &mut Segment, hash: u64, value: u32) {
     if !segment.put(hash, value) {
-        segment.put_aside(hash, value);
+        segment.push_spill(hash, value);
     }
 }
 

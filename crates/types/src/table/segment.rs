@@ -93,14 +93,14 @@ impl Segment {
         if let Some(lane) = search(home, tag, &mut eq) {
             return Some(SegmentSlot::Bucket { bucket: first as u8, lane });
         }
-        if home.away() == 0 {
+        if home.overflow_count() == 0 {
             return None;
         }
-        self.find_away(first, tag, eq)
+        self.find_displaced(first, tag, eq)
     }
 
     #[cold]
-    fn find_away(
+    fn find_displaced(
         &self,
         first: usize,
         tag: u8,
@@ -138,7 +138,7 @@ impl Segment {
         for bucket in self.window(first) {
             if self.buckets[bucket].put(tag_of(hash), value, bucket != first).is_some() {
                 if bucket != first {
-                    self.buckets[first].add_away();
+                    self.buckets[first].increment_overflow();
                 }
                 self.count += 1;
                 return true;
@@ -177,12 +177,12 @@ impl Segment {
         let mask = self.buckets.len() - 1;
         let to = (from + by) & mask;
         let used = self.buckets[from].used();
-        let guests = self.buckets[from].guests();
+        let displaced_mask = self.buckets[from].displaced_mask();
 
         // Try displaced values last: finding their home needs their key, a likely cache miss.
-        for lane in lanes(used & !guests).chain(lanes(guests)) {
+        for lane in lanes(used & !displaced_mask).chain(lanes(displaced_mask)) {
             let value = self.buckets[from].value(lane);
-            let home = match guests >> lane & 1 {
+            let home = match displaced_mask >> lane & 1 {
                 0 => from,
                 _ => self.index(home_of(keyed.hash(value))),
             };
@@ -194,7 +194,7 @@ impl Segment {
                 let moved = self.buckets[to].put(tag, value, true);
                 debug_assert!(moved.is_some(), "a hop ends in a bucket with a free lane");
                 if distance == 0 {
-                    self.buckets[home].add_away();
+                    self.buckets[home].increment_overflow();
                 }
                 return true;
             }
@@ -204,9 +204,9 @@ impl Segment {
 
     /// Adds a value to the spill list, because its probe window is full in a sparse segment.
     #[cold]
-    pub(super) fn put_aside(&mut self, hash: u64, value: u32) {
+    pub(super) fn push_spill(&mut self, hash: u64, value: u32) {
         let first = self.index(home_of(hash));
-        self.buckets[first].add_away();
+        self.buckets[first].increment_overflow();
         self.spill.push(value);
         self.count += 1;
     }
@@ -245,12 +245,12 @@ impl Segment {
                 let value = held.value(usize::from(lane));
                 held.clear(usize::from(lane));
                 if usize::from(bucket) != first {
-                    self.buckets[first].sub_away();
+                    self.buckets[first].decrement_overflow();
                 }
                 value
             }
             SegmentSlot::Spill(at) => {
-                self.buckets[first].sub_away();
+                self.buckets[first].decrement_overflow();
                 self.spill.swap_remove(at as usize)
             }
         }
@@ -286,13 +286,13 @@ impl Segment {
         let is_home = |value: u32| self.index(home_of(keyed.hash(value))) == first;
         // Hashing a key costs a cache miss, so hash as few as possible.
         let home = &self.buckets[first];
-        values_in(home, home.used() & !home.guests()).for_each(&mut emit);
-        let away = usize::from(home.away());
-        if away > 0 {
+        values_in(home, home.used() & !home.displaced_mask()).for_each(&mut emit);
+        let overflow_count = usize::from(home.overflow_count());
+        if overflow_count > 0 {
             let near = self.window(first).skip(1).map(|bucket| &self.buckets[bucket]);
-            let others = near.flat_map(|bucket| values_in(bucket, bucket.guests()));
+            let others = near.flat_map(|bucket| values_in(bucket, bucket.displaced_mask()));
             let others = others.chain(self.spill.iter().copied());
-            others.filter(|value| is_home(*value)).take(away).for_each(emit);
+            others.filter(|value| is_home(*value)).take(overflow_count).for_each(emit);
         }
         next
     }

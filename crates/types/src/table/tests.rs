@@ -26,11 +26,11 @@ fn check_counts(table: &Table, hash: fn(u32) -> u64) {
             let here: Vec<u32> = segment::values_of(bucket).collect();
             let lanes = (0..bucket::LANES).filter(|lane| bucket.used() >> lane & 1 == 1);
             let displaced = lanes.filter(|lane| home(bucket.value(*lane)) != at);
-            let guests = displaced.fold(0, |mask, lane| mask | 1 << lane);
-            assert_eq!(bucket.guests(), guests);
-            let displaced = guests.count_ones() as usize;
+            let displaced_mask = displaced.fold(0, |mask, lane| mask | 1 << lane);
+            assert_eq!(bucket.displaced_mask(), displaced_mask);
+            let displaced = displaced_mask.count_ones() as usize;
             let own = all.iter().filter(|value| home(**value) == at).count();
-            assert_eq!(usize::from(bucket.away()), own - (here.len() - displaced));
+            assert_eq!(usize::from(bucket.overflow_count()), own - (here.len() - displaced));
         }
     }
 }

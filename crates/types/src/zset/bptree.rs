@@ -16,7 +16,9 @@
 //!
 //! Costs: O(log n) per operation plus copying within one leaf (at most 1 KB).
 
-use super::node::{Child, Edge, Index, Inner, Kids, Leaf, Slot, mend, position, relieve};
+use super::node::{
+    Child, Children, Edge, Index, Inner, Leaf, Slot, position, rebalance, shift_or_split,
+};
 use crate::defrag::{Defrag, Progress};
 use crate::page::Page;
 use smallvec::SmallVec;
@@ -24,10 +26,10 @@ use smallvec::SmallVec;
 impl<const L: usize, const F: usize> Inner<L, F> {
     /// Adds `slot` below this node, which has room for one more child.
     fn insert(&mut self, slot: Slot, before: &impl Fn(Slot) -> bool, edge: Edge) {
-        let Self { index, kids } = self;
+        let Self { index, children } = self;
         let mut i = index.child_for(before);
-        match kids {
-            Kids::Leaves(leaves) => {
+        match children {
+            Children::Leaves(leaves) => {
                 if leaves[i].width() == L {
                     let edge = edge.of_child(i, leaves.len());
                     if let Some(at) = new_leaf_at(&leaves[i], i, before, edge) {
@@ -36,15 +38,15 @@ impl<const L: usize, const F: usize> Inner<L, F> {
                         leaves.insert(at, Page::new(leaf));
                         return;
                     }
-                    relieve(index, leaves, i);
+                    shift_or_split(index, leaves, i);
                     i = index.child_for(before);
                 }
                 leaves[i].edit().insert(slot, before);
                 index.seps[i] = leaves[i].first();
             }
-            Kids::Inners(inners) => {
+            Children::Inners(inners) => {
                 if inners[i].width() == F {
-                    relieve(index, inners, i);
+                    shift_or_split(index, inners, i);
                     i = index.child_for(before);
                 }
                 let edge = edge.of_child(i, inners.len());
@@ -57,28 +59,28 @@ impl<const L: usize, const F: usize> Inner<L, F> {
 
     /// Removes up to `max` slots from a single leaf, starting at `rank`. Returns the count.
     fn remove_run(&mut self, rank: usize, max: usize, gone: &mut impl FnMut(Slot)) -> usize {
-        let Self { index, kids } = self;
+        let Self { index, children } = self;
         let (i, rank) = index.child_at(rank);
-        match kids {
-            Kids::Leaves(leaves) => {
+        match children {
+            Children::Leaves(leaves) => {
                 let removed = leaves[i].edit().remove_run(rank, max, gone);
-                mend(index, leaves, i);
+                rebalance(index, leaves, i);
                 removed
             }
-            Kids::Inners(inners) => {
+            Children::Inners(inners) => {
                 let removed = inners[i].edit().remove_run(rank, max, gone);
-                mend(index, inners, i);
+                rebalance(index, inners, i);
                 removed
             }
         }
     }
 
     fn set_at(&mut self, rank: usize, slot: Slot) {
-        let Self { index, kids } = self;
+        let Self { index, children } = self;
         let (i, rank) = index.child_at(rank);
-        match kids {
-            Kids::Leaves(leaves) => leaves[i].edit().slots[rank] = slot,
-            Kids::Inners(inners) => inners[i].edit().set_at(rank, slot),
+        match children {
+            Children::Leaves(leaves) => leaves[i].edit().slots[rank] = slot,
+            Children::Inners(inners) => inners[i].edit().set_at(rank, slot),
         }
         if rank == 0 {
             index.seps[i] = slot;
@@ -89,22 +91,22 @@ impl<const L: usize, const F: usize> Inner<L, F> {
     /// Returns the number of slots from `rank` to the end of the leaf.
     fn defrag_at(node: &mut Page<Self>, rank: usize, step: &mut Defrag<'_>) -> usize {
         if rank == 0 {
-            node.defrag(step, Child::empty_beside);
+            node.defrag(step, Child::empty_sibling);
         }
         let (i, rank) = node.index.child_at(rank);
-        match &mut node.edit().kids {
-            Kids::Leaves(leaves) => {
-                leaves[i].defrag(step, Child::empty_beside);
+        match &mut node.edit().children {
+            Children::Leaves(leaves) => {
+                leaves[i].defrag(step, Child::empty_sibling);
                 leaves[i].width() - rank
             }
-            Kids::Inners(inners) => Self::defrag_at(&mut inners[i], rank, step),
+            Children::Inners(inners) => Self::defrag_at(&mut inners[i], rank, step),
         }
     }
 
     fn heap_bytes(&self) -> usize {
-        match &self.kids {
-            Kids::Leaves(leaves) => leaves.len() * size_of::<Leaf<L>>(),
-            Kids::Inners(inners) => {
+        match &self.children {
+            Children::Leaves(leaves) => leaves.len() * size_of::<Leaf<L>>(),
+            Children::Inners(inners) => {
                 inners.iter().map(|inner| size_of::<Self>() + inner.heap_bytes()).sum()
             }
         }
@@ -169,11 +171,11 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         loop {
             let i = node.index.child_for(&before);
             rank += node.index.slots_before(i);
-            match &node.kids {
-                Kids::Leaves(leaves) => {
+            match &node.children {
+                Children::Leaves(leaves) => {
                     return rank + position(&leaves[i].slots, &before);
                 }
-                Kids::Inners(inners) => node = &inners[i],
+                Children::Inners(inners) => node = &inners[i],
             }
         }
     }
@@ -194,9 +196,9 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         loop {
             let (i, within) = node.index.child_at(rank);
             rank = within;
-            match &node.kids {
-                Kids::Leaves(leaves) => return (&leaves[i].slots, rank),
-                Kids::Inners(inners) => node = &inners[i],
+            match &node.children {
+                Children::Leaves(leaves) => return (&leaves[i].slots, rank),
+                Children::Inners(inners) => node = &inners[i],
             }
         }
     }
@@ -232,18 +234,18 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
             return;
         }
         let mut index = Index::new();
-        let kids = match std::mem::replace(&mut self.root, Root::Empty) {
+        let children = match std::mem::replace(&mut self.root, Root::Empty) {
             Root::Empty => return,
             Root::Leaf(leaf) => {
                 index.insert(0, &*leaf);
-                Kids::Leaves(SmallVec::from_iter([leaf]))
+                Children::Leaves(SmallVec::from_iter([leaf]))
             }
             Root::Inner(inner) => {
                 index.insert(0, &*inner);
-                Kids::Inners(SmallVec::from_iter([inner]))
+                Children::Inners(SmallVec::from_iter([inner]))
             }
         };
-        self.root = Root::Inner(Page::new(Inner { index, kids }));
+        self.root = Root::Inner(Page::new(Inner { index, children }));
     }
 
     /// Removes up to `max` slots from a single leaf, starting at `rank`, and passes each to `gone`.
@@ -275,9 +277,9 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         while let Root::Inner(inner) = &mut self.root
             && inner.width() == 1
         {
-            let child = match &mut inner.edit().kids {
-                Kids::Leaves(leaves) => leaves.pop().map(Root::Leaf),
-                Kids::Inners(inners) => inners.pop().map(Root::Inner),
+            let child = match &mut inner.edit().children {
+                Children::Leaves(leaves) => leaves.pop().map(Root::Leaf),
+                Children::Inners(inners) => inners.pop().map(Root::Inner),
             };
             self.root = child.unwrap_or(Root::Empty);
         }
@@ -296,7 +298,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
     pub(super) fn defrag(&mut self, rank: &mut usize, step: &mut Defrag<'_>) -> Progress {
         match &mut self.root {
             Root::Empty => {}
-            Root::Leaf(leaf) => leaf.defrag(step, Child::empty_beside),
+            Root::Leaf(leaf) => leaf.defrag(step, Child::empty_sibling),
             Root::Inner(inner) => {
                 while *rank < self.len {
                     *rank += Inner::defrag_at(inner, *rank, step);

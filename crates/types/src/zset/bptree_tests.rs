@@ -16,12 +16,12 @@ struct Seen {
 impl<const L: usize, const F: usize> Inner<L, F> {
     fn check(&self) -> Seen {
         assert_eq!(self.index.seps.len(), self.index.counts.len());
-        let below: Vec<Seen> = match &self.kids {
-            Kids::Leaves(leaves) => leaves
+        let below: Vec<Seen> = match &self.children {
+            Children::Leaves(leaves) => leaves
                 .iter()
                 .map(|leaf| Seen { depth: 0, leaves: 1, slots: leaf.slots.to_vec() })
                 .collect(),
-            Kids::Inners(inners) => inners.iter().map(|inner| inner.check()).collect(),
+            Children::Inners(inners) => inners.iter().map(|inner| inner.check()).collect(),
         };
         assert_eq!(below.len(), self.width());
         assert!(self.width() >= 1 && self.width() <= F);

@@ -58,11 +58,11 @@ pub(super) trait Child: Clone {
     /// Number of slots in the subtree.
     fn total(&self) -> u32;
     /// An empty node of the same level.
-    fn empty_beside(&self) -> Self;
+    fn empty_sibling(&self) -> Self;
     /// Moves the first `k` items to the end of `to`.
-    fn give_front(&mut self, k: usize, to: &mut Self);
+    fn move_front_to(&mut self, k: usize, to: &mut Self);
     /// Moves the last `k` items to the front of `to`.
-    fn give_back(&mut self, k: usize, to: &mut Self);
+    fn move_back_to(&mut self, k: usize, to: &mut Self);
 }
 
 #[derive(Clone, Debug)]
@@ -116,16 +116,16 @@ impl<const L: usize> Child for Leaf<L> {
         self.slots.len() as u32
     }
 
-    fn empty_beside(&self) -> Self {
+    fn empty_sibling(&self) -> Self {
         Self { slots: Run::new() }
     }
 
-    fn give_front(&mut self, k: usize, to: &mut Self) {
-        self.slots.give_front(k, &mut to.slots);
+    fn move_front_to(&mut self, k: usize, to: &mut Self) {
+        self.slots.move_front_to(k, &mut to.slots);
     }
 
-    fn give_back(&mut self, k: usize, to: &mut Self) {
-        self.slots.give_back(k, &mut to.slots);
+    fn move_back_to(&mut self, k: usize, to: &mut Self) {
+        self.slots.move_back_to(k, &mut to.slots);
     }
 }
 
@@ -186,7 +186,7 @@ pub(super) type Pages<T, const F: usize> = SmallVec<[Page<T>; F]>;
 
 /// The children of one inner node, which are all of one kind.
 #[derive(Clone, Debug)]
-pub(super) enum Kids<const L: usize, const F: usize> {
+pub(super) enum Children<const L: usize, const F: usize> {
     Leaves(Pages<Leaf<L>, F>),
     Inners(Pages<Inner<L, F>, F>),
 }
@@ -194,7 +194,7 @@ pub(super) enum Kids<const L: usize, const F: usize> {
 #[derive(Clone, Debug)]
 pub(super) struct Inner<const L: usize, const F: usize> {
     pub(super) index: Index<F>,
-    pub(super) kids: Kids<L, F>,
+    pub(super) children: Children<L, F>,
 }
 
 /// Whether a node lies on the left or right edge of the whole tree.
@@ -205,8 +205,8 @@ pub(super) struct Edge {
 }
 
 impl Edge {
-    pub(super) fn of_child(self, i: usize, children: usize) -> Self {
-        Self { first: self.first && i == 0, last: self.last && i + 1 == children }
+    pub(super) fn of_child(self, i: usize, child_count: usize) -> Self {
+        Self { first: self.first && i == 0, last: self.last && i + 1 == child_count }
     }
 }
 
@@ -227,131 +227,135 @@ impl<const L: usize, const F: usize> Child for Inner<L, F> {
         self.index.counts.iter().sum()
     }
 
-    fn empty_beside(&self) -> Self {
-        let kids = match self.kids {
-            Kids::Leaves(_) => Kids::Leaves(SmallVec::new()),
-            Kids::Inners(_) => Kids::Inners(SmallVec::new()),
+    fn empty_sibling(&self) -> Self {
+        let children = match self.children {
+            Children::Leaves(_) => Children::Leaves(SmallVec::new()),
+            Children::Inners(_) => Children::Inners(SmallVec::new()),
         };
-        Self { index: Index::new(), kids }
+        Self { index: Index::new(), children }
     }
 
-    fn give_front(&mut self, k: usize, to: &mut Self) {
-        self.index.seps.give_front(k, &mut to.index.seps);
-        self.index.counts.give_front(k, &mut to.index.counts);
-        match (&mut self.kids, &mut to.kids) {
-            (Kids::Leaves(from), Kids::Leaves(to)) => to.extend(from.drain(..k)),
-            (Kids::Inners(from), Kids::Inners(to)) => to.extend(from.drain(..k)),
+    fn move_front_to(&mut self, k: usize, to: &mut Self) {
+        self.index.seps.move_front_to(k, &mut to.index.seps);
+        self.index.counts.move_front_to(k, &mut to.index.counts);
+        match (&mut self.children, &mut to.children) {
+            (Children::Leaves(from), Children::Leaves(to)) => to.extend(from.drain(..k)),
+            (Children::Inners(from), Children::Inners(to)) => to.extend(from.drain(..k)),
             _ => unreachable!("nodes of one level have children of one kind"),
         }
     }
 
-    fn give_back(&mut self, k: usize, to: &mut Self) {
+    fn move_back_to(&mut self, k: usize, to: &mut Self) {
         let from = self.width() - k;
-        self.index.seps.give_back(k, &mut to.index.seps);
-        self.index.counts.give_back(k, &mut to.index.counts);
-        match (&mut self.kids, &mut to.kids) {
-            (Kids::Leaves(kids), Kids::Leaves(to)) => to.insert_many(0, kids.drain(from..)),
-            (Kids::Inners(kids), Kids::Inners(to)) => to.insert_many(0, kids.drain(from..)),
+        self.index.seps.move_back_to(k, &mut to.index.seps);
+        self.index.counts.move_back_to(k, &mut to.index.counts);
+        match (&mut self.children, &mut to.children) {
+            (Children::Leaves(children), Children::Leaves(to)) => {
+                to.insert_many(0, children.drain(from..))
+            }
+            (Children::Inners(children), Children::Inners(to)) => {
+                to.insert_many(0, children.drain(from..))
+            }
             _ => unreachable!("nodes of one level have children of one kind"),
         }
     }
 }
 
 /// The children `i` and `i + 1`, for moving parts between them.
-pub(super) fn neighbours<C>(kids: &mut [Page<C>], i: usize) -> (&mut C, &mut C) {
-    let (left, right) = kids.split_at_mut(i + 1);
+pub(super) fn neighbours<C>(children: &mut [Page<C>], i: usize) -> (&mut C, &mut C) {
+    let (left, right) = children.split_at_mut(i + 1);
     (left[i].edit(), right[0].edit())
 }
 
 /// Makes room in the full child `i` by shifting items to a neighbour or by splitting. The parent
 /// must not be full. Items move, so the caller must look up its child again.
 #[cold]
-pub(super) fn relieve<C: Child, const F: usize>(
+pub(super) fn shift_or_split<C: Child, const F: usize>(
     index: &mut Index<F>,
-    kids: &mut Pages<C, F>,
+    children: &mut Pages<C, F>,
     i: usize,
 ) {
-    let children = kids.len();
-    let room = |j: usize| C::CAPACITY - kids[j].width();
+    let child_count = children.len();
+    let room = |j: usize| C::CAPACITY - children[j].width();
     let left = if i > 0 { room(i - 1) } else { 0 };
-    let right = if i + 1 < children { room(i + 1) } else { 0 };
+    let right = if i + 1 < child_count { room(i + 1) } else { 0 };
 
     // Require two free positions, so that both nodes have room afterwards, and a sixteenth of the
     // capacity, to amortize the copy.
     if left.max(right) >= (C::CAPACITY / 16).max(2) {
         let from = if left >= right {
-            let (to, full) = neighbours(kids, i - 1);
-            full.give_front(left / 2, to);
+            let (to, full) = neighbours(children, i - 1);
+            full.move_front_to(left / 2, to);
             i - 1
         } else {
-            let (full, to) = neighbours(kids, i);
-            full.give_back(right / 2, to);
+            let (full, to) = neighbours(children, i);
+            full.move_back_to(right / 2, to);
             i
         };
-        index.refresh(from, &*kids[from]);
-        index.refresh(from + 1, &*kids[from + 1]);
+        index.refresh(from, &*children[from]);
+        index.refresh(from + 1, &*children[from + 1]);
         return;
     }
 
     // Splitting two nodes into three leaves them fuller than splitting one into two.
-    let mut middle = kids[i].empty_beside();
-    let from = i.min(children.saturating_sub(2));
-    if children == 1 {
-        kids[0].edit().give_back(C::CAPACITY / 2, &mut middle);
+    let mut middle = children[i].empty_sibling();
+    let from = i.min(child_count.saturating_sub(2));
+    if child_count == 1 {
+        children[0].edit().move_back_to(C::CAPACITY / 2, &mut middle);
     } else {
-        let (left, right) = neighbours(kids, from);
-        left.give_back(left.width() / 3, &mut middle);
-        right.give_front(right.width() / 3, &mut middle);
-        index.refresh(from + 1, &*kids[from + 1]);
+        let (left, right) = neighbours(children, from);
+        left.move_back_to(left.width() / 3, &mut middle);
+        right.move_front_to(right.width() / 3, &mut middle);
+        index.refresh(from + 1, &*children[from + 1]);
     }
 
-    index.refresh(from, &*kids[from]);
+    index.refresh(from, &*children[from]);
     index.insert(from + 1, &middle);
-    kids.insert(from + 1, Page::new(middle));
+    children.insert(from + 1, Page::new(middle));
 }
 
 /// Rebalances child `i` after a removal. An empty child is dropped; a sparse one merges with or
 /// borrows from a neighbour.
-pub(super) fn mend<C: Child, const F: usize>(
+pub(super) fn rebalance<C: Child, const F: usize>(
     index: &mut Index<F>,
-    kids: &mut Pages<C, F>,
+    children: &mut Pages<C, F>,
     i: usize,
 ) {
-    let width = kids[i].width();
+    let width = children[i].width();
     if width == 0 {
-        kids.remove(i);
+        children.remove(i);
         index.remove(i);
         return;
     }
 
-    index.refresh(i, &*kids[i]);
-    if width >= C::CAPACITY / 2 || kids.len() == 1 {
+    index.refresh(i, &*children[i]);
+    if width >= C::CAPACITY / 2 || children.len() == 1 {
         return;
     }
 
-    let last = kids.len() - 1;
+    let last = children.len() - 1;
     let from = match i {
         0 => 0,
         i if i == last => i - 1,
-        i if kids[i - 1].width() <= kids[i + 1].width() => i - 1,
+        i if children[i - 1].width() <= children[i + 1].width() => i - 1,
         i => i,
     };
 
-    let (left, right) = neighbours(kids, from);
+    let (left, right) = neighbours(children, from);
     let held = left.width();
     let sum = left.width() + right.width();
     if sum <= C::CAPACITY - C::CAPACITY / 8 {
-        right.give_front(right.width(), left);
-        kids.remove(from + 1);
+        right.move_front_to(right.width(), left);
+        children.remove(from + 1);
         index.remove(from + 1);
-        index.refresh(from, &*kids[from]);
+        index.refresh(from, &*children[from]);
     } else if width < C::CAPACITY / 4 {
         if held > sum / 2 {
-            left.give_back(held - sum / 2, right);
+            left.move_back_to(held - sum / 2, right);
         } else {
-            right.give_front(sum / 2 - held, left);
+            right.move_front_to(sum / 2 - held, left);
         }
-        index.refresh(from, &*kids[from]);
-        index.refresh(from + 1, &*kids[from + 1]);
+        index.refresh(from, &*children[from]);
+        index.refresh(from + 1, &*children[from + 1]);
     }
 }

@@ -37,7 +37,7 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
     }
 
     /// Moves the first `k` elements to the end of `to`.
-    pub(super) fn give_front(&mut self, k: usize, to: &mut Self) {
+    pub(super) fn move_front_to(&mut self, k: usize, to: &mut Self) {
         let at = to.len();
         to.items[at..at + k].copy_from_slice(&self[..k]);
         to.len += k as u16;
@@ -45,7 +45,7 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
     }
 
     /// Moves the last `k` elements to the front of `to`.
-    pub(super) fn give_back(&mut self, k: usize, to: &mut Self) {
+    pub(super) fn move_back_to(&mut self, k: usize, to: &mut Self) {
         let from = self.len() - k;
         let held = to.len();
         to.items.copy_within(..held, k);
@@ -83,9 +83,9 @@ mod tests {
             left.insert(left.len(), i);
         }
         right.insert(0, 6);
-        left.give_back(2, &mut right);
+        left.move_back_to(2, &mut right);
         assert_eq!((&left[..], &right[..]), (&[0, 1, 2, 3][..], &[4, 5, 6][..]));
-        right.give_front(3, &mut left);
+        right.move_front_to(3, &mut left);
         assert_eq!((&left[..], &right[..]), (&[0, 1, 2, 3, 4, 5, 6][..], &[][..]));
         left.remove(1..5);
         left.insert(1, 9);

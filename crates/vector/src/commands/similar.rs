@@ -117,7 +117,7 @@ impl<'a> Options<'a> {
         let matches = |filter: &Filter<'_>, node| {
             set.attributes(node).is_some_and(|attributes| {
                 let steps = self.filter_bytes + attributes.len() / token::STEP_BYTES;
-                token::goes_on(steps) && filter.matches(attributes)
+                token::should_continue(steps) && filter.matches(attributes)
             })
         };
         let effort = self.filter_ef.unwrap_or(self.count.saturating_mul(EFFORT_PER_RESULT));

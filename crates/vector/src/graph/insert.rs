@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     serial: u64,
     ef: usize,
     /// A node with the same vector. The levels then have no candidates.
-    twin: Option<NodeId>,
+    duplicate: Option<NodeId>,
     /// The choice on each level of the node, from 0 up.
     levels: Vec<Choice>,
 }
@@ -49,7 +49,7 @@ impl Plan {
 
     /// Keeps only the candidates that still exist.
     pub(crate) fn retain(&mut self, exists: impl Fn(NodeId) -> bool) {
-        self.twin = self.twin.filter(|twin| exists(*twin));
+        self.duplicate = self.duplicate.filter(|duplicate| exists(*duplicate));
         for choice in &mut self.levels {
             choice.nodes.retain(|node| exists(*node));
         }
@@ -79,24 +79,31 @@ impl Graph {
         for level in (0..self.height().min(top + 1)).rev() {
             let beam = self.walk(store, search, level, &near, &mut Best::new(0, 0.0));
             near = beam.map(Best::into_sorted).unwrap_or_default();
-            let twin = near.iter().map(|n| n.0).find(|other| store.are_twins(node, *other));
-            if twin.is_some() {
-                return Plan { node, serial, ef, twin, levels: vec![Choice::default(); top + 1] };
+            let duplicate =
+                near.iter().map(|n| n.0).find(|other| store.are_duplicates(node, *other));
+            if duplicate.is_some() {
+                return Plan {
+                    node,
+                    serial,
+                    ef,
+                    duplicate,
+                    levels: vec![Choice::default(); top + 1],
+                };
             }
             levels[level] = self.choose(store, &near);
         }
-        Plan { node, serial, ef, twin: None, levels }
+        Plan { node, serial, ef, duplicate: None, levels }
     }
 
     /// Puts the node of a plan into the graph.
     pub(crate) fn link(&mut self, store: &dyn Store, mut plan: Plan) {
         let is_stale = plan.levels.iter().take(self.height()).any(|choice| choice.nodes.is_empty());
-        if plan.twin.is_none() && is_stale {
+        if plan.duplicate.is_none() && is_stale {
             plan = self.plan(store, plan.node, plan.serial, plan.ef);
         }
         let node = plan.node;
-        if let Some(twin) = plan.twin {
-            self.chain(store, node, twin, plan.levels.len());
+        if let Some(duplicate) = plan.duplicate {
+            self.chain(store, node, duplicate, plan.levels.len());
             return;
         }
         self.set_levels(node, &vec![Vec::new(); plan.levels.len()]);
@@ -126,21 +133,21 @@ impl Graph {
         Choice { nodes, wanted }
     }
 
-    /// Splices a node into the chain of nodes that have the same vector as `twin`. `height` is the
+    /// Splices a node into the chain of nodes that have the same vector as `duplicate`. `height` is the
     /// new node's randomly drawn number of levels.
-    fn chain(&mut self, store: &dyn Store, node: NodeId, twin: NodeId, height: usize) {
+    fn chain(&mut self, store: &dyn Store, node: NodeId, duplicate: NodeId, height: usize) {
         // Clients expect the `max-level` of VINFO to grow, even if all vectors are equal.
-        if self.entry == Some(twin) && height > self.height() {
-            let mut levels: Vec<Vec<NodeId>> = self.levels(twin).map(<[_]>::to_vec).collect();
+        if self.entry == Some(duplicate) && height > self.height() {
+            let mut levels: Vec<Vec<NodeId>> = self.levels(duplicate).map(<[_]>::to_vec).collect();
             levels.resize(height, Vec::new());
-            self.set_levels(twin, &levels);
+            self.set_levels(duplicate, &levels);
         }
         self.set_levels(node, &[Vec::new()]);
-        if let Some(next) = self.chained_twin(store, twin) {
-            self.disconnect(twin, next, 0);
+        if let Some(next) = self.chained_duplicate(store, duplicate) {
+            self.disconnect(duplicate, next, 0);
             self.connect(node, next, 0);
         }
-        self.connect(node, twin, 0);
+        self.connect(node, duplicate, 0);
     }
 
     fn link_level(&mut self, store: &dyn Store, node: NodeId, level: usize, choice: &Choice) {

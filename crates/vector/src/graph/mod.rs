@@ -133,11 +133,11 @@ impl Graph {
 
     /// Whether `next` continues the chain of nodes that have the same vector as `node`.
     fn is_chained(&self, store: &dyn Store, node: NodeId, next: NodeId) -> bool {
-        self.links(next, 0).len() <= 2 && store.are_twins(node, next)
+        self.links(next, 0).len() <= 2 && store.are_duplicates(node, next)
     }
 
     /// The first neighbour of `node` that continues the chain of nodes with the same vector.
-    fn chained_twin(&self, store: &dyn Store, node: NodeId) -> Option<NodeId> {
+    fn chained_duplicate(&self, store: &dyn Store, node: NodeId) -> Option<NodeId> {
         self.links(node, 0).iter().copied().find(|next| self.is_chained(store, node, *next))
     }
 

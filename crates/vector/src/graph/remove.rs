@@ -15,16 +15,18 @@ const PARTNERS_MAX: usize = 64;
 impl Graph {
     /// Takes a node out of the graph, if it is in it. The store must still hold its vector.
     pub(crate) fn unlink(&mut self, store: &dyn Store, node: NodeId) {
-        let twin = self.chained_twin(store, node);
+        let duplicate = self.chained_duplicate(store, node);
         let levels: Vec<Vec<NodeId>> = self.levels(node).map(<[_]>::to_vec).collect();
         self.set_levels(node, &[]);
         for (level, orphans) in levels.iter().enumerate() {
             for &orphan in orphans {
                 self.edit(orphan, level, |links| links.retain(|link| *link != node));
             }
-            match twin {
+            match duplicate {
                 // The next twin takes the node's place.
-                Some(twin) if level == 0 => orphans.iter().for_each(|n| self.connect(*n, twin, 0)),
+                Some(duplicate) if level == 0 => {
+                    orphans.iter().for_each(|n| self.connect(*n, duplicate, 0))
+                }
                 _ => self.repair(store, orphans, level),
             }
         }
@@ -33,8 +35,8 @@ impl Graph {
             let rank = |n: &NodeId| (self.level_count(*n), self.links(*n, 0).len());
             let peer = levels.last().and_then(|peers| peers.iter().copied().max_by_key(rank));
             // The scan is rare: the entry must have been alone on its level.
-            let heir = peer.or_else(|| (0..self.lists.len()).max_by_key(rank));
-            self.entry = heir.filter(|heir| self.level_count(*heir) > 0);
+            let successor = peer.or_else(|| (0..self.lists.len()).max_by_key(rank));
+            self.entry = successor.filter(|successor| self.level_count(*successor) > 0);
         }
     }
 

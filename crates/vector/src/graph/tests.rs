@@ -37,7 +37,7 @@ impl Graph {
 
 /// A random vector of 16 numbers near one of `clusters` fixed centres.
 pub(crate) fn clustered(rng: &mut Rng, clusters: u64) -> Vec<f64> {
-    let mut centre = Rng::new(rng.below(clusters));
+    let mut center = Rng::new(rng.below(clusters));
     let spread = if clusters == 1 { 20.0 } else { 0.3 };
-    (0..16).map(|_| centre.unit_f64() - 0.5 + spread * (rng.unit_f64() - 0.5)).collect()
+    (0..16).map(|_| center.unit_f64() - 0.5 + spread * (rng.unit_f64() - 0.5)).collect()
 }

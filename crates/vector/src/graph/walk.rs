@@ -158,8 +158,9 @@ impl Graph {
             store.prefetch(&unseen);
             for (order, &node) in (first_order..).zip(&unseen) {
                 let distance = search.measure(node);
-                let is_twin = distance == near.distance && self.is_chained(store, near.node, node);
-                if (!is_twin && beam.offer(node, distance)) || results.admits(distance) {
+                let is_duplicate =
+                    distance == near.distance && self.is_chained(store, near.node, node);
+                if (!is_duplicate && beam.offer(node, distance)) || results.admits(distance) {
                     open.push(Reverse(Scored { distance, order, node }));
                 }
             }

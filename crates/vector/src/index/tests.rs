@@ -88,27 +88,30 @@ fn thousands_of_duplicate_and_degenerate_vectors_hide_no_node() {
     for metric in METRICS {
         let mut index = hnsw(metric, 8);
         let mut rng = Rng::new(2);
-        let twin = clustered(&mut rng, 1);
-        let mut twins = Vec::new();
+        let duplicate = clustered(&mut rng, 1);
+        let mut duplicates = Vec::new();
         for turn in 0..2000 {
-            twins.push(add_linked(&mut index, &twin));
+            duplicates.push(add_linked(&mut index, &duplicate));
             add_linked(&mut index, &[[f64::NAN, f64::INFINITY, 0.0][turn % 3]; 16]);
             if turn % 5 == 0 {
                 add_linked(&mut index, &clustered(&mut rng, 1));
             }
         }
-        for node in twins.drain(..500) {
+        for node in duplicates.drain(..500) {
             index.remove(node);
         }
         index.graph.check();
         assert!(index.graph.degree_max() <= 20, "{metric:?} {}", index.graph.degree_max());
-        let query = index.query(&blob(&index, &twin));
+        let query = index.query(&blob(&index, &duplicate));
         for k in [1500, 3000, index.len()] {
             assert_eq!(index.nearest(&query, k, 10, &|_| true).len(), k);
         }
-        assert_eq!(index.nearest(&query, 5, 10, &|node| node == twins[700])[0].0, twins[700]);
-        let found = index.within(&query, index.distance(&query, twins[0]), 0.01);
-        assert!(found.len() >= twins.len(), "{metric:?} {}", found.len());
+        assert_eq!(
+            index.nearest(&query, 5, 10, &|node| node == duplicates[700])[0].0,
+            duplicates[700]
+        );
+        let found = index.within(&query, index.distance(&query, duplicates[0]), 0.01);
+        assert!(found.len() >= duplicates.len(), "{metric:?} {}", found.len());
         let recall = recall(&index, || clustered(&mut rng, 1));
         assert!(recall > 0.95, "{metric:?} {recall}");
     }

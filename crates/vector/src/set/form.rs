@@ -9,7 +9,7 @@
 //! | BIN | one bit a dimension, set if positive; in words of 64 | 2 * differing bits / dimensions |
 //!
 //! The operations have the order that gives the bits of Redis 8.8, as seen with VEMB. They use no
-//! SIMD kernel, so a replica on another processor stores the same bits.
+//! SIMD kernel, so a replica on another CPU stores the same bits.
 
 use std::sync::Arc;
 
@@ -117,7 +117,7 @@ fn norm(vector: &[f32]) -> f32 {
     if sum == 0.0 { 1.0 } else { plain_nan(sum.sqrt()) }
 }
 
-/// Replaces a NaN by one with fixed bits. Processors differ in the sign of the NaNs they produce.
+/// Replaces a NaN by one with fixed bits. CPUs differ in the sign of the NaNs they produce.
 fn plain_nan(number: f32) -> f32 {
     if number.is_nan() { f32::from_bits(0x7FC0_0000) } else { number }
 }

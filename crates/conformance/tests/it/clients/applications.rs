@@ -8,7 +8,7 @@ use std::process::Command;
 use ochre_conformance::libraries::{python_programs, run, scripts};
 use ochre_testkit::server::in_path;
 use ochre_testkit::skip::may_use;
-use ochre_testkit::{Folder, NO_PASSWORD, Program, Server};
+use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir};
 
 use crate::replication::replica::{await_link, follow};
 
@@ -20,11 +20,11 @@ fn survives_a_switch(interpreter: impl FnOnce() -> PathBuf, script: &str) {
     }
 
     let interpreter = interpreter();
-    let folder = Folder::new("application");
+    let dir = TempDir::new("application");
     let run_phase = |phase: &str, server: &Server| {
         let mut command = Command::new(&interpreter);
         command.arg(scripts().join(script)).args([phase, &server.port().to_string()]);
-        run(command.current_dir(folder.path()));
+        run(command.current_dir(dir.path()));
     };
 
     let options = [&NO_PASSWORD[..], &["--repl-diskless-sync-delay", "0"]].concat();

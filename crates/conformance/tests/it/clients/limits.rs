@@ -19,7 +19,7 @@ fn used(client: &mut Client) -> usize {
 
 /// Whether the server has closed the connection.
 fn is_closed(client: &mut Client) -> bool {
-    client.patience(Duration::from_millis(50));
+    client.timeout(Duration::from_millis(50));
     client.try_cmd(&["PING"]).is_err_and(|error| error.kind() != std::io::ErrorKind::TimedOut)
 }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use ochre_testkit::server::in_path;
-use ochre_testkit::{Folder, NO_PASSWORD, Program, Server};
+use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir};
 
 use super::nodes::{Cluster, Node, text};
 use crate::sentinel::watch::eventually;
@@ -184,9 +184,9 @@ fn settings_and_backup(cluster: &Cluster) {
     assert!(manage(&["set-timeout", &first, "2000"]).contains("6 OK, 0 ERR"));
     let reply = cluster.0[4].client().line("CONFIG GET cluster-node-timeout");
     assert_eq!(text(&reply.items().unwrap()[1]), "2000");
-    let folder = Folder::new("cluster-backup");
-    manage(&["backup", &first, folder.path().to_str().unwrap()]);
-    let names = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
+    let dir = TempDir::new("cluster-backup");
+    manage(&["backup", &first, dir.path().to_str().unwrap()]);
+    let names = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<String> = names.map(|name| name.into_string().unwrap()).collect();
     names.sort();
     assert_eq!(names.iter().filter(|name| name.ends_with(".rdb")).count(), 3, "{names:?}");

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use ochre_testkit::child::Child;
-use ochre_testkit::{Client, Folder, Program, Value, free_port, login, set_login};
+use ochre_testkit::{Client, Program, TempDir, Value, free_port, login, set_login};
 
 use crate::sentinel::watch::eventually;
 
@@ -24,7 +24,7 @@ pub(crate) struct Node {
     tls_port: Option<u16>,
     /// More lines for the configuration file.
     extra: String,
-    folder: Folder,
+    dir: TempDir,
 }
 
 impl Node {
@@ -37,10 +37,10 @@ impl Node {
     /// cluster uses TLS.
     pub(super) fn start_with(program: &Program, extra: &str) -> Node {
         assert!(program.find().is_some(), "{} is not there", program.name());
-        let folder = Folder::new("cluster");
+        let dir = TempDir::new("cluster");
         let program = program.clone();
         let extra = extra.to_owned();
-        let mut node = Node { program, child: None, port: 0, tls_port: None, extra, folder };
+        let mut node = Node { program, child: None, port: 0, tls_port: None, extra, dir };
         node.configure();
         while !node.resume() {
             node.configure();
@@ -63,17 +63,17 @@ impl Node {
             "port {}\nbind 127.0.0.1\ndir {}\nsave \"\"\n{debug}\ncluster-enabled yes\n\
              cluster-node-timeout {NODE_TIMEOUT}\nrepl-diskless-sync-delay 0\nrepl-timeout 10\n{tls}{}",
             self.port,
-            self.folder.path().display(),
+            self.dir.path().display(),
             self.extra,
         );
-        fs::write(self.folder.join("node.conf"), text).unwrap();
+        fs::write(self.dir.join("node.conf"), text).unwrap();
     }
 
     /// Starts the process and waits until it answers; false if a port is taken.
     fn resume(&mut self) -> bool {
-        let log = File::options().create(true).append(true).open(self.folder.join("log")).unwrap();
+        let log = File::options().create(true).append(true).open(self.dir.join("log")).unwrap();
         let mut command = Command::new(self.program.find().unwrap());
-        command.arg(self.folder.join("node.conf")).current_dir(self.folder.path());
+        command.arg(self.dir.join("node.conf")).current_dir(self.dir.path());
         let mut child = Child::spawn(&mut command, log).unwrap();
         let mut has_ended = false;
         eventually("a node answers", || {
@@ -183,14 +183,14 @@ impl Node {
 
     /// The contents of all append-only files.
     pub(crate) fn aof(&self) -> String {
-        let files = fs::read_dir(self.folder.join("appendonlydir")).unwrap();
+        let files = fs::read_dir(self.dir.join("appendonlydir")).unwrap();
         let bytes: Vec<u8> =
             files.flat_map(|file| fs::read(file.unwrap().path()).unwrap()).collect();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 }
 

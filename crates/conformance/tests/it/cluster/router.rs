@@ -10,7 +10,7 @@ use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Value};
 
 /// Total timeout of one command, including failovers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of one reply. A stopped node never answers.
 const REPLY: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ impl Router {
     /// Sends a command that changes or reads `key`, and then, on the same connection, `after`;
     /// returns both replies.
     pub(crate) fn run(&mut self, key: &str, command: &[&str], after: &[&str]) -> (Value, Value) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let slot = slot_of(key.as_bytes());
         let mut port = self.owners.get(&slot).copied().unwrap_or(self.ports[0]);
         let mut is_asking = false;
@@ -89,7 +89,7 @@ impl Router {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(Client::try_connect(port)?),
         };
-        client.patience(REPLY);
+        client.timeout(REPLY);
         if is_asking {
             client.try_cmd(&["ASKING"])?;
         }

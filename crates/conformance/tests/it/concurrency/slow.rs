@@ -152,9 +152,9 @@ fn a_slow_client_can_be_killed() {
 /// snapshot and the append-only file have what the primary has.
 #[test]
 fn files_and_replicas_agree_after_slow_commands() {
-    let folder = ochre_testkit::Folder::new("slow");
+    let dir = ochre_testkit::TempDir::new("slow");
     let options = ["--io-threads", "2", "--appendonly", "yes", "--enable-debug-command", "yes"];
-    let server = folder.run(&Program::Ochre, &options);
+    let server = dir.run(&Program::Ochre, &options);
     let replica = Server::ochre(&["--enable-debug-command", "yes"]);
     let port = server.port().to_string();
     replica.client().cmd(&["REPLICAOF", "127.0.0.1", &port]);

@@ -110,7 +110,7 @@ fn a_query_ends_at_its_timeout() {
     let mut client = server.client();
     for mut query in endless_reads(&mut client).into_iter().take(2) {
         *query.last_mut().unwrap() = "50".into();
-        assert!(client.patience(Duration::from_secs(10)).cmd(&query).items().is_some());
+        assert!(client.timeout(Duration::from_secs(10)).cmd(&query).items().is_some());
     }
 }
 

@@ -52,7 +52,7 @@ fn torture(server: &Server, seed: u64, streams: usize) {
                 }
                 if i % 1000 == 0 {
                     let mut probe = server.client();
-                    probe.patience(Duration::from_secs(20));
+                    probe.timeout(Duration::from_secs(20));
                     probe.cmd(&["PING"]);
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder};
+use ochre_testkit::{Client, TempDir};
 
 use crate::keys::scan::scan;
 use crate::replication::replica::{follow, ochre, same, stat};
@@ -96,9 +96,9 @@ fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
         wait_until("a save begins", || client.line("BGSAVE").error().is_none());
         assert!(scans(client) == scanned);
         wait_until("the save ends", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
-        let folder = Folder::new("defrag");
-        std::fs::copy(server.dir().join("dump.rdb"), folder.join("dump.rdb")).unwrap();
-        let loaded = folder.server(&["--enable-debug-command", "yes"]);
+        let dir = TempDir::new("defrag");
+        std::fs::copy(server.dir().join("dump.rdb"), dir.join("dump.rdb")).unwrap();
+        let loaded = dir.server(&["--enable-debug-command", "yes"]);
         assert_eq!(loaded.client().shown("DEBUG DIGEST"), digest);
     }
     assert_eq!(client.shown("DEBUG DIGEST"), digest);

@@ -272,7 +272,7 @@ fn no_write_is_lost() {
             .collect();
         let mut ours = here.client();
         let mut theirs = there.client();
-        ours.patience(Duration::from_secs(60));
+        ours.timeout(Duration::from_secs(60));
         let mut moved = 0;
         let mut total = 0;
         for _ in 0..200 {

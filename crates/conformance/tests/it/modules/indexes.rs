@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use super::STACK;
 use crate::persistence::undo::job;
@@ -201,17 +201,17 @@ fn ft_info_has_the_fields_of_redisearch_in_their_order() {
 
 #[test]
 fn a_file_with_an_index_that_cannot_be_loaded_is_refused_unless_it_may_be_skipped() {
-    let folder = Folder::new("unloadable");
-    let mut server = folder.server(&["--rdbchecksum", "no", "--rdbcompression", "no"]);
+    let dir = TempDir::new("unloadable");
+    let mut server = dir.server(&["--rdbchecksum", "no", "--rdbcompression", "no"]);
     run(
         &mut server.client(),
         "FT.CREATE good SCHEMA t TEXT;FT.CREATE bad LANGUAGE german SCHEMA t TEXT;SET k v;SAVE",
     );
     server.kill();
-    let mut file = std::fs::read(folder.join("dump.rdb")).unwrap();
+    let mut file = std::fs::read(dir.join("dump.rdb")).unwrap();
     let at = file.windows(6).position(|word| word == b"german").unwrap();
     file[at..at + 6].copy_from_slice(b"elvish");
-    std::fs::write(folder.join("dump.rdb"), file).unwrap();
+    std::fs::write(dir.join("dump.rdb"), file).unwrap();
 
     let reason = "the search index 'bad' (Invalid language)";
     let mut start = Command::new("timeout");
@@ -221,18 +221,18 @@ fn a_file_with_an_index_that_cannot_be_loaded_is_refused_unless_it_may_be_skippe
         "--unixsocket",
         "socket",
     ]);
-    let refused = start.current_dir(folder.path()).output().unwrap();
+    let refused = start.current_dir(dir.path()).output().unwrap();
     let log = String::from_utf8_lossy(&refused.stdout);
     assert!(refused.status.code() == Some(1) && log.contains(reason), "{log}");
-    let server = folder.server(&["--unknown-module-data", "skip"]);
+    let server = dir.server(&["--unknown-module-data", "skip"]);
     assert!(server.log().contains(reason), "{}", server.log());
     assert_eq!(server.client().shown("FT._LIST"), "[good]");
 }
 
 #[test]
 fn undoing_a_flush_brings_the_definitions_back_and_keeps_later_ones() {
-    let folder = Folder::new("undo-indexes");
-    let server = folder.server(&["--appendonly", "yes"]);
+    let dir = TempDir::new("undo-indexes");
+    let server = dir.server(&["--appendonly", "yes"]);
     let mut client = server.client();
     run(
         &mut client,
@@ -262,8 +262,8 @@ fn dropping_an_index_during_its_change_deletes_all_of_its_documents() {
 #[test]
 fn an_added_field_may_have_the_name_of_an_option() {
     for program in [Program::Ochre, STACK].iter().filter(|it| it.is_available()) {
-        let folder = Folder::new("weight");
-        let mut server = folder.run(program, &[]);
+        let dir = TempDir::new("weight");
+        let mut server = dir.run(program, &[]);
         let mut client = server.client();
         run(
             &mut client,
@@ -272,7 +272,7 @@ fn an_added_field_may_have_the_name_of_an_option() {
         assert!(client.line("FT.ALTER i SCHEMA ADD SORTABLE").error().is_some());
         run(&mut client, "SAVE");
         server.kill();
-        let server = folder.server(&[]);
+        let server = dir.server(&[]);
         assert_eq!(total(&server.client().line("FT.SEARCH i '@weight:[5 5]'")), 1);
     }
 }

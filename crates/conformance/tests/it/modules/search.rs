@@ -5,7 +5,7 @@ use ochre_testkit::line::show;
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 use super::STACK;
 use super::together::follow;
@@ -235,13 +235,13 @@ fn an_index_without_a_lifetime_deletes_nothing() {
 #[test]
 fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
     for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
-        let folder = Folder::new("temporary");
-        let mut server = folder.run(&program, &[]);
+        let dir = TempDir::new("temporary");
+        let mut server = dir.run(&program, &[]);
         for line in ["FT.CREATE short TEMPORARY 3 SCHEMA t TEXT", "HSET d t word", "SAVE"] {
             server.client().line(line);
         }
         server.kill();
-        let server = folder.server(&[]);
+        let server = dir.server(&[]);
         let mut client = server.client();
         client.line("CLIENT PAUSE 60000 WRITE");
         wait_until("it is due", || client.integer("FT.DEBUG TTL short") == 0);
@@ -322,11 +322,11 @@ fn a_setting_has_a_directive_a_module_argument_and_an_option_of_ft_config() {
 
 #[test]
 fn config_rewrite_keeps_a_setting_among_the_modules_arguments() {
-    let folder = Folder::new("arguments");
-    let file = folder.join("ochre.conf");
+    let dir = TempDir::new("arguments");
+    let file = dir.join("ochre.conf");
     let line = "loadmodule /lib/redisearch.so DEFAULT_DIALECT 2 TIMEOUT 9\n";
     std::fs::write(&file, line).unwrap();
-    let server = folder.server(&[file.to_str().unwrap()]);
+    let server = dir.server(&[file.to_str().unwrap()]);
     let mut client = server.client();
     for expected in [line, &line.replace('2', "1")] {
         assert_eq!(client.shown("CONFIG REWRITE"), "OK");
@@ -455,16 +455,16 @@ fn index_definitions_load_from_a_redisearch_file() {
     if !STACK.is_available() {
         return;
     }
-    let folder = Folder::new("stack");
-    let theirs = folder.run(&STACK, &[]);
+    let dir = TempDir::new("stack");
+    let theirs = dir.run(&STACK, &[]);
     let mut client = theirs.client();
     let more = "FT.CREATE k FILTER @n>1 LANGUAGE german STOPWORDS 1 und SCHEMA t TEXT NOSTEM g TAG SEPARATOR ; \
         CASESENSITIVE n NUMERIC\nFT.SYNUPDATE k pets cat world\nFT.ALIASADD alias k\nFT.SUGADD s hello 2 PAYLOAD p\nFT.DICTADD words kraken";
     for line in [DOCUMENTS, more, "SAVE"].iter().flat_map(|lines| lines.trim().lines()) {
         assert_eq!(client.line(line).error(), None, "{line}");
     }
-    let ours = Folder::new("from-stack");
-    std::fs::copy(folder.join("dump.rdb"), ours.join("dump.rdb")).unwrap();
+    let ours = TempDir::new("from-stack");
+    std::fs::copy(dir.join("dump.rdb"), ours.join("dump.rdb")).unwrap();
     let server = ours.server(&[]);
     for line in [
         "FT.SEARCH alias cat NOCONTENT",

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Server};
+use ochre_testkit::{Client, Server, TempDir};
 
 use crate::at_once;
 use crate::support::{reply_text, strings_of};
@@ -43,9 +43,9 @@ fn await_link(replica: &mut Client) {
 
 #[test]
 fn eight_readers_find_what_eight_writers_have_written() {
-    let folder = Folder::new("settling");
+    let dir = TempDir::new("settling");
     let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
-    let mut primary = folder.server(&options);
+    let mut primary = dir.server(&options);
     let replica = Server::ochre(&[]);
     assert_eq!(primary.client().shown(&format!("FT.CREATE first {SCHEMA}")), "OK");
     let written = [(); WRITERS].map(|()| AtomicU64::new(0));
@@ -111,7 +111,7 @@ fn eight_readers_find_what_eight_writers_have_written() {
     assert!(expected.iter().all(|reply| reply.starts_with('[')), "{expected:?}");
     wait_until("the replica answers alike", || answers(&replica) == expected);
     primary.kill();
-    let restarted = folder.server(&options);
+    let restarted = dir.server(&options);
     wait_until("it has loaded", || reply_text(&mut restarted.client(), &["PING"]) == "PONG");
     assert_eq!(answers(&restarted), expected);
 }

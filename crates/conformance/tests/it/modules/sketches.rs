@@ -189,12 +189,11 @@ fn chunks_of_scandump_load_on_the_other_server() {
 
 #[test]
 fn directives_set_the_defaults_and_a_restart_with_new_defaults_changes_no_sketch() {
-    let folder = ochre_testkit::Folder::new("defaults");
+    let dir = ochre_testkit::TempDir::new("defaults");
     let plain = ["--appendonly", "yes", "--enable-debug-command", "yes"];
     let own = "--bf-initial-size 7 --bf-error-rate 0.001 --cf-initial-size 8 --cf-bucket-size 4 --cf-max-expansions 1 \
                --ts-ignore-max-time-diff 5 --ts-ignore-max-val-diff 0.5 --ts-duplicate-policy last";
-    let mut server =
-        folder.server(&Vec::from_iter(plain.into_iter().chain(own.split_whitespace())));
+    let mut server = dir.server(&Vec::from_iter(plain.into_iter().chain(own.split_whitespace())));
     let mut client = server.client();
     client.line("BF.MADD b 1 2 3 4 5 6 7 8 9");
     assert_eq!(client.shown("BF.INFO b CAPACITY"), "[(int) 21]");
@@ -204,7 +203,7 @@ fn directives_set_the_defaults_and_a_restart_with_new_defaults_changes_no_sketch
     assert_eq!(client.integer("TS.ADD t 2 1.25"), 1);
     let before = client.line("DEBUG DIGEST");
     server.kill();
-    assert_eq!(folder.server(&plain).client().line("DEBUG DIGEST"), before);
+    assert_eq!(dir.server(&plain).client().line("DEBUG DIGEST"), before);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use ochre_testkit::line::show;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir};
 
 use super::STACK;
 use crate::cluster::atomic::migrate;
@@ -133,8 +133,8 @@ pub(super) fn follow(replica: &Server, primary: &Server) -> Client {
 
 #[test]
 fn a_snapshot_has_the_values_from_the_moment_it_began() {
-    let folder = Folder::new("cut");
-    let mut server = folder.server(&["--rdb-key-save-delay", "100000", "--save", ""]);
+    let dir = TempDir::new("cut");
+    let mut server = dir.server(&["--rdb-key-save-delay", "100000", "--save", ""]);
     let mut client = server.client();
     fill(&mut client, 0..600);
     let expected = answers(&mut client);
@@ -142,7 +142,7 @@ fn a_snapshot_has_the_values_from_the_moment_it_began() {
     fill(&mut client, 600..700);
     wait_until("it has saved", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     server.kill();
-    assert!(answers(&mut folder.server(&[]).client()) == expected);
+    assert!(answers(&mut dir.server(&[]).client()) == expected);
 }
 
 #[test]
@@ -204,10 +204,10 @@ fn files_and_migrate_carry_all_types_from_redis_and_back() {
         let read =
             |client: &mut Client| Vec::from_iter(samples.iter().map(|it| client.shown(it.read)));
         for options in [&[][..], &["--appendonly", "yes"]] {
-            let folder = Folder::new("types");
+            let dir = TempDir::new("types");
             let mut before = None;
             for (round, program) in (0..).zip([&peer, &Program::Ochre, &peer]) {
-                let server = folder.run(program, options);
+                let server = dir.run(program, options);
                 let mut client = server.client();
                 assert!(
                     before.is_none_or(|before| read(&mut client) == before),

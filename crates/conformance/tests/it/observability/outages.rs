@@ -1,7 +1,7 @@
 //! Each outage raises its finding, for the doctor and the console, and in the metrics.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Program, Server, TempDir};
 
 use super::{get, open_port};
 use crate::cluster::nodes::Cluster;
@@ -64,13 +64,13 @@ fn a_pause_and_a_busy_script_are_findings() {
 
 #[test]
 fn a_data_directory_that_cannot_be_written_is_found_before_the_first_save() {
-    let folder = Folder::new("unwritable");
-    let server = folder.server(&["--save", "3600 1"]);
+    let dir = TempDir::new("unwritable");
+    let server = dir.server(&["--save", "3600 1"]);
     let mut doctor = Doctor::of(server.client());
     // Permissions would not stop root.
-    std::fs::remove_dir_all(folder.path()).unwrap();
+    std::fs::remove_dir_all(dir.path()).unwrap();
     doctor.finds("persistence", "The data directory is not writable");
-    std::fs::create_dir(folder.path()).unwrap();
+    std::fs::create_dir(dir.path()).unwrap();
 }
 
 #[test]

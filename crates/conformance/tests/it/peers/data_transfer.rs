@@ -4,7 +4,7 @@
 
 use crate::persistence::save_format::{digest, fill, stop};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value, login};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, login};
 
 /// The ways to move a data set.
 const WAYS: [fn(&Program, &Program, bool); 4] = [by_replica, by_file, by_dump, by_migrate];
@@ -12,13 +12,13 @@ const WAYS: [fn(&Program, &Program, bool); 4] = [by_replica, by_file, by_dump, b
 /// The field's expiry time, in Unix milliseconds.
 const FIELD_EXPIRY: i64 = 4_000_000_000_123;
 
-fn start(program: &Program, folder: &Folder, options: &[&str]) -> Server {
-    folder.run(program, options)
+fn start(program: &Program, dir: &TempDir, options: &[&str]) -> Server {
+    dir.run(program, options)
 }
 
 /// A server with values of all types.
-fn source(program: &Program, folder: &Folder, fields_expire: bool) -> Server {
-    let server = start(program, folder, &["--repl-diskless-sync-delay", "0"]);
+fn source(program: &Program, dir: &TempDir, fields_expire: bool) -> Server {
+    let server = start(program, dir, &["--repl-diskless-sync-delay", "0"]);
     let mut client = server.client();
     fill(&mut client);
     if fields_expire {
@@ -58,14 +58,14 @@ fn compare(from: &mut Client, to: &mut Client, fields_expire: bool, what: &str) 
 }
 
 fn by_replica(from: &Program, to: &Program, fields_expire: bool) {
-    let folders = [Folder::new("moving-from"), Folder::new("moving-to")];
-    let primary = source(from, &folders[0], fields_expire);
+    let dirs = [TempDir::new("moving-from"), TempDir::new("moving-to")];
+    let primary = source(from, &dirs[0], fields_expire);
     for diskless in ["yes", "no"] {
         let what = format!("a replica, {} to {}, diskless {diskless}", from.name(), to.name());
         let mut client = primary.client();
         client.cmd(&["CONFIG", "SET", "repl-diskless-sync", diskless]);
         let port = primary.port().to_string();
-        let replica = start(to, &folders[1], &["--replicaof", "127.0.0.1", &port]);
+        let replica = start(to, &dirs[1], &["--replicaof", "127.0.0.1", &port]);
         let mut reader = replica.client();
         wait_until(&what, || reader.info("replication", "master_link_status") == "up");
         compare(&mut client, &mut reader, fields_expire, &what);
@@ -77,14 +77,14 @@ fn by_replica(from: &Program, to: &Program, fields_expire: bool) {
 
 fn by_file(from: &Program, to: &Program, fields_expire: bool) {
     let what = format!("a file, {} to {}", from.name(), to.name());
-    let folder = Folder::new("moving-file");
-    let server = source(from, &folder, fields_expire);
+    let dir = TempDir::new("moving-file");
+    let server = source(from, &dir, fields_expire);
     let mut client = server.client();
     assert_eq!(client.shown("SAVE"), "OK", "{what}");
     let expected = digest(&mut client);
     let names = keys(&mut client);
     stop(server);
-    let server = start(to, &folder, &[]);
+    let server = start(to, &dir, &[]);
     let mut client = server.client();
     assert_eq!(names, keys(&mut client), "{what}");
     if !fields_expire {
@@ -96,9 +96,9 @@ fn by_file(from: &Program, to: &Program, fields_expire: bool) {
 
 fn by_dump(from: &Program, to: &Program, fields_expire: bool) {
     let what = format!("DUMP, {} to {}", from.name(), to.name());
-    let folders = [Folder::new("moving-from"), Folder::new("moving-to")];
-    let from = source(from, &folders[0], fields_expire);
-    let to = start(to, &folders[1], &[]);
+    let dirs = [TempDir::new("moving-from"), TempDir::new("moving-to")];
+    let from = source(from, &dirs[0], fields_expire);
+    let to = start(to, &dirs[1], &[]);
     let mut from = from.client();
     let mut to = to.client();
     for key in keys(&mut from) {
@@ -113,9 +113,9 @@ fn by_dump(from: &Program, to: &Program, fields_expire: bool) {
 
 fn by_migrate(from: &Program, to: &Program, fields_expire: bool) {
     let what = format!("MIGRATE, {} to {}", from.name(), to.name());
-    let folders = [Folder::new("moving-from"), Folder::new("moving-to")];
-    let from = source(from, &folders[0], fields_expire);
-    let to = start(to, &folders[1], &[]);
+    let dirs = [TempDir::new("moving-from"), TempDir::new("moving-to")];
+    let from = source(from, &dirs[0], fields_expire);
+    let to = start(to, &dirs[1], &[]);
     let mut from = from.client();
     let port = to.port().to_string();
     let names = keys(&mut from);

@@ -13,7 +13,7 @@ use ochre_base::slot::slot_of;
 use ochre_conformance::commands::Commands;
 use ochre_testkit::line::show;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value, free_port};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, free_port};
 
 use crate::cluster::atomic::migrate;
 use crate::cluster::nodes::{Cluster, Node};
@@ -215,14 +215,14 @@ impl Trial {
 
     /// The peer, Ochre and the peer again run in one directory.
     fn through_files(&mut self, way: &str, options: &[&str]) {
-        let folder = Folder::new("matrix");
+        let dir = TempDir::new("matrix");
         let peer = self.peer.clone();
         let mut before = None;
         for program in [&peer, &Program::Ochre, &peer] {
             if before.is_some() && *program == Program::Redis("redis62") && way == "AOF" {
-                go_back_to_single_file(program, &folder);
+                go_back_to_single_file(program, &dir);
             }
-            let server = folder.run(program, options);
+            let server = dir.run(program, options);
             let mut client = server.client();
             before.inspect(|before| self.check(way, before, &mut client));
             self.write(&mut client);
@@ -283,20 +283,20 @@ impl Trial {
 
     /// The peer's snapshot becomes an AOF of commands. After a restart on it, Ochre saves for the peer.
     fn through_a_restart(&mut self) {
-        let folder = Folder::new("matrix");
+        let dir = TempDir::new("matrix");
         let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
-        let server = folder.run(&self.peer, &[]);
+        let server = dir.run(&self.peer, &[]);
         let mut client = server.client();
         self.write(&mut client);
         Self::write_edges(&mut client);
         let wanted = self.contents(&mut client);
         assert_eq!(client.shown("SAVE"), "OK");
         stop(server);
-        stop(folder.run(&Program::Ochre, &options));
-        let server = folder.run(&Program::Ochre, &options);
+        stop(dir.run(&Program::Ochre, &options));
+        let server = dir.run(&Program::Ochre, &options);
         assert_eq!(server.client().shown("SAVE"), "OK");
         stop(server);
-        self.check("a restart", &wanted, &mut folder.run(&self.peer, &[]).client());
+        self.check("a restart", &wanted, &mut dir.run(&self.peer, &[]).client());
     }
 
     /// MIGRATE takes all keys to Ochre and back. It uses DUMP and RESTORE.
@@ -352,7 +352,7 @@ impl Trial {
 }
 
 /// Sees that Redis 6 refuses to start beside an AOF directory, and takes the documented step back.
-fn go_back_to_single_file(redis_6: &Program, folder: &Folder) {
+fn go_back_to_single_file(redis_6: &Program, dir: &TempDir) {
     let mut command = Command::new(redis_6.find().unwrap());
     command.args([
         "--port",
@@ -362,17 +362,17 @@ fn go_back_to_single_file(redis_6: &Program, folder: &Folder) {
         "--appendonly",
         "yes",
     ]);
-    let mut server = command.current_dir(folder.path()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut server = command.current_dir(dir.path()).stdout(Stdio::piped()).spawn().unwrap();
     // A server that starts says so, and must not outlive the test.
     let mut log = BufReader::new(server.stdout.take().unwrap()).lines().map(Result::unwrap);
     let verdict = log.find(|line| line.contains("has moved") || line.contains("Ready to accept"));
     drop(server.kill());
     server.wait().unwrap();
     assert!(verdict.as_ref().is_some_and(|line| line.contains("Unknown command")), "{verdict:?}");
-    let mut ochre = folder.server(&["--appendonly", "yes"]);
+    let mut ochre = dir.server(&["--appendonly", "yes"]);
     ochre.client().send(&["SHUTDOWN", "SAVE"]);
     assert_eq!(ochre.await_exit(), Some(0));
-    std::fs::copy(folder.join("dump.rdb"), folder.join("appendonly.aof")).unwrap();
+    std::fs::copy(dir.join("dump.rdb"), dir.join("appendonly.aof")).unwrap();
 }
 
 /// A long text as its length and its hash, so that a failure can be read.

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir};
 
 use crate::persistence::save_format::stop;
 use crate::replication::replica::{await_link, follow};
@@ -60,9 +60,9 @@ fn await_log(server: &Server, text: &str) {
 
 #[test]
 fn a_newer_version_loads_if_its_types_are_known() {
-    let folder = Folder::new("newer");
-    std::fs::write(folder.join("dump.rdb"), rdb("0017", STRING)).unwrap();
-    let server = folder.server(&[]);
+    let dir = TempDir::new("newer");
+    std::fs::write(dir.join("dump.rdb"), rdb("0017", STRING)).unwrap();
+    let server = dir.server(&[]);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     assert!(server.log().contains("RDB version 17 is unknown"), "{}", server.log());
 }
@@ -117,10 +117,10 @@ fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) ->
 #[test]
 fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
     let (listener, port) = primary();
-    let folder = Folder::new("diverged");
+    let dir = TempDir::new("diverged");
     let options = ["--appendonly", "yes", "--replicaof", "127.0.0.1", &port];
     let options = [&NO_PASSWORD[..], &options].concat();
-    let replica = folder.server(&options);
+    let replica = dir.server(&options);
     let mut client = replica.client();
     let mut link = serve(&listener, &rdb("0014", STRING));
     wait_until("the AOF is on", || {
@@ -138,7 +138,7 @@ fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
     stop(replica);
 
     // The command is in its AOF now. A full synchronization makes it sound again.
-    let replica = folder.server(&options);
+    let replica = dir.server(&options);
     let mut client = replica.client();
     assert_eq!(client.shown("GET b"), "\"1\"");
     assert_eq!(client.info("replication", "slave_priority"), i32::MAX.to_string());
@@ -187,19 +187,19 @@ fn an_ochre_replica_saves_in_the_format_of_its_primary() {
 
 #[test]
 fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
-    let folder = Folder::new("outdated");
+    let dir = TempDir::new("outdated");
     let options = ["--appendonly", "yes"];
     for (program, lines) in [
         (Program::Ochre, &["SET a 1", "CONFIG SET appendonly no", "SAVE"][..]),
         (Program::Redis7, &["SET b 1"]),
     ] {
-        let server = folder.run(&program, &options);
+        let server = dir.run(&program, &options);
         for line in lines {
             assert_eq!(server.client().shown(line), "OK");
         }
         stop(server);
     }
-    assert_eq!(folder.server(&options).client().integer("EXISTS a b"), 2);
+    assert_eq!(dir.server(&options).client().integer("EXISTS a b"), 2);
 }
 
 #[test]
@@ -285,21 +285,20 @@ fn a_sentinel_of_redis_promotes_the_sound_replica() {
 
 #[test]
 fn a_missing_aof_directory_prevents_startup() {
-    let folder = Folder::new("signpost");
-    std::fs::write(folder.join("appendonly.aof"), command("SET k v")).unwrap();
-    stop(folder.server(&["--appendonly", "yes"]));
-    std::fs::rename(folder.join("appendonlydir"), folder.join("elsewhere")).unwrap();
-    let (code, log) =
-        crate::persistence::loading::try_start(folder.path(), &["--appendonly", "yes"]);
+    let dir = TempDir::new("signpost");
+    std::fs::write(dir.join("appendonly.aof"), command("SET k v")).unwrap();
+    stop(dir.server(&["--appendonly", "yes"]));
+    std::fs::rename(dir.join("appendonlydir"), dir.join("elsewhere")).unwrap();
+    let (code, log) = crate::persistence::loading::try_start(dir.path(), &["--appendonly", "yes"]);
     assert!(code == Some(1) && log.contains("has moved to"), "{code:?}: {log}");
 }
 
 #[test]
 fn a_single_file_aof_loads_if_the_aof_directory_is_its_own() {
-    let folder = Folder::new("dot");
-    std::fs::write(folder.join("appendonly.aof"), command("SET k v")).unwrap();
+    let dir = TempDir::new("dot");
+    std::fs::write(dir.join("appendonly.aof"), command("SET k v")).unwrap();
     for _ in 0..2 {
-        let server = folder.server(&["--appendonly", "yes", "--appenddirname", "."]);
+        let server = dir.server(&["--appendonly", "yes", "--appenddirname", "."]);
         assert_eq!(server.client().shown("GET k"), "\"v\"");
         stop(server);
     }
@@ -330,11 +329,11 @@ fn the_types_and_compressed_files_of_valkey_are_named_in_the_error() {
         (b"VCS\x01\x01\0\x01\x04\x22\x4D\x18", "compressed file of Valkey (VCS)"),
     ] {
         for (name, is_aof) in [("dump.rdb", "no"), ("appendonly.aof", "yes")] {
-            let folder = Folder::new("valkey");
-            std::fs::write(folder.join(name), bytes).unwrap();
+            let dir = TempDir::new("valkey");
+            std::fs::write(dir.join(name), bytes).unwrap();
 
             let (code, log) =
-                crate::persistence::loading::try_start(folder.path(), &["--appendonly", is_aof]);
+                crate::persistence::loading::try_start(dir.path(), &["--appendonly", is_aof]);
             assert!(code == Some(1) && log.contains(expected), "{code:?}: {log}");
         }
     }

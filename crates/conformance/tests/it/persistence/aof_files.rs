@@ -13,42 +13,42 @@ fn loaded(server: &Server) -> Client {
     client
 }
 
-fn aof_folder(server: &Server) -> std::path::PathBuf {
+fn aof_dir(server: &Server) -> std::path::PathBuf {
     server.dir().join("appendonlydir")
 }
 
 /// Startup recovers from a crash between writing the first manifest and moving the legacy AOF.
 #[test]
 fn an_interrupted_migration_of_an_old_append_only_file_resumes() {
-    let folder = std::env::temp_dir().join(format!("ochre-take-over-{}", std::process::id()));
-    drop(std::fs::remove_dir_all(&folder));
-    std::fs::create_dir_all(folder.join("appendonlydir")).unwrap();
-    std::fs::write(folder.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
+    let dir = std::env::temp_dir().join(format!("ochre-take-over-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&dir));
+    std::fs::create_dir_all(dir.join("appendonlydir")).unwrap();
+    std::fs::write(dir.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
         .unwrap();
-    let manifest = folder.join("appendonlydir/appendonly.aof.manifest");
+    let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
     std::fs::write(&manifest, "file appendonly.aof seq 1 type b\n").unwrap();
-    let server = debug_server(&["--appendonly", "yes", "--dir", folder.to_str().unwrap()]);
+    let server = debug_server(&["--appendonly", "yes", "--dir", dir.to_str().unwrap()]);
     assert_eq!(reply_text(&mut loaded(&server), &["GET", "k"]), "v");
-    let left = std::fs::read_to_string(folder.join("appendonly.aof")).unwrap();
+    let left = std::fs::read_to_string(dir.join("appendonly.aof")).unwrap();
     assert!(left.contains("The data has moved"), "{left}");
-    assert!(folder.join("appendonlydir/appendonly.aof").exists());
+    assert!(dir.join("appendonlydir/appendonly.aof").exists());
     drop(server);
-    drop(std::fs::remove_dir_all(&folder));
+    drop(std::fs::remove_dir_all(&dir));
 }
 
 /// A name that needs quoting in the manifest is found again.
 #[test]
 fn a_file_name_with_line_ends_survives_a_restart() {
-    let folder = std::env::temp_dir().join(format!("ochre-odd-name-{}", std::process::id()));
-    drop(std::fs::remove_dir_all(&folder));
-    std::fs::create_dir_all(&folder).unwrap();
+    let dir = std::env::temp_dir().join(format!("ochre-odd-name-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&dir));
+    std::fs::create_dir_all(&dir).unwrap();
     let options = [
         "--appendonly",
         "yes",
         "--appendfilename",
         " a\nb \t'.aof",
         "--dir",
-        folder.to_str().unwrap(),
+        dir.to_str().unwrap(),
     ];
     let mut first = debug_server(&options);
     assert_eq!(reply_text(&mut first.client(), &["SET", "k", "v"]), "OK");
@@ -57,33 +57,33 @@ fn a_file_name_with_line_ends_survives_a_restart() {
     let second = debug_server(&options);
     assert_eq!(reply_text(&mut loaded(&second), &["GET", "k"]), "v");
     drop(second);
-    drop(std::fs::remove_dir_all(&folder));
+    drop(std::fs::remove_dir_all(&dir));
 }
 
 /// Writes a manifest and starts a server on it, which must refuse it and say why.
 fn refused_manifest(manifest: &str) -> String {
-    let folder = std::env::temp_dir().join(format!(
+    let dir = std::env::temp_dir().join(format!(
         "ochre-manifest-{}-{:x}",
         std::process::id(),
         manifest
             .bytes()
             .fold(7_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte)))
     ));
-    drop(std::fs::remove_dir_all(&folder));
-    std::fs::create_dir_all(folder.join("appendonlydir")).unwrap();
-    std::fs::write(folder.join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
-    let log = folder.join("log");
+    drop(std::fs::remove_dir_all(&dir));
+    std::fs::create_dir_all(dir.join("appendonlydir")).unwrap();
+    std::fs::write(dir.join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+    let log = dir.join("log");
     let program = ochre_testkit::Program::Ochre.find().unwrap();
     let status = std::process::Command::new(program)
         .args([
             "--port",
             "0",
             "--unixsocket",
-            folder.join("socket").to_str().unwrap(),
+            dir.join("socket").to_str().unwrap(),
             "--appendonly",
             "yes",
             "--dir",
-            folder.to_str().unwrap(),
+            dir.to_str().unwrap(),
             "--logfile",
         ])
         .arg(&log)
@@ -91,7 +91,7 @@ fn refused_manifest(manifest: &str) -> String {
         .unwrap();
     assert!(!status.success());
     let text = std::fs::read_to_string(&log).unwrap();
-    drop(std::fs::remove_dir_all(&folder));
+    drop(std::fs::remove_dir_all(&dir));
     text
 }
 
@@ -124,7 +124,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     });
     assert_eq!(client.info("persistence", "aof_enabled"), "0");
     let manifest =
-        std::fs::read_to_string(aof_folder(&server).join("appendonly.aof.manifest")).unwrap();
+        std::fs::read_to_string(aof_dir(&server).join("appendonly.aof.manifest")).unwrap();
     assert_eq!(manifest, "file appendonly.aof.1.base.rdb seq 1 type b\n");
     client.cmd(&["SET", "later", "v"]);
     assert_eq!(reply_text(&mut client, &["DEBUG", "LOADAOF"]), "OK");
@@ -159,8 +159,8 @@ fn replaced_files_are_kept_on_demand() {
     };
     rewrites(&mut client);
     rewrites(&mut client);
-    let folder = server.dir().join("appendonlydir");
-    let manifest = || std::fs::read_to_string(folder.join("appendonly.aof.manifest")).unwrap();
+    let dir = server.dir().join("appendonlydir");
+    let manifest = || std::fs::read_to_string(dir.join("appendonly.aof.manifest")).unwrap();
     let lines: Vec<String> = manifest().lines().map(|line| line[5..].to_owned()).collect();
     let expected = [
         "appendonly.aof.3.base.rdb seq 3 type b",
@@ -171,26 +171,26 @@ fn replaced_files_are_kept_on_demand() {
         "appendonly.aof.3.incr.aof seq 3 type i",
     ];
     assert_eq!(lines, expected);
-    assert!(folder.join("appendonly.aof.1.incr.aof").exists());
+    assert!(dir.join("appendonly.aof.1.incr.aof").exists());
     client.cmd(&["CONFIG", "SET", "aof-disable-auto-gc", "no"]);
     assert_eq!(manifest().lines().count(), 2);
-    assert!(!folder.join("appendonly.aof.1.incr.aof").exists());
+    assert!(!dir.join("appendonly.aof.1.incr.aof").exists());
 }
 
 #[test]
 fn the_aof_directory_is_writable_for_its_owner_only() {
     let no_umask = ["sh", "-c", "umask 0; exec \"$@\"", "sh"];
     let server = Server::start_behind(&no_umask, &Program::Ochre, &["--appendonly", "yes"]);
-    let folder = wait_for("the directory", || server.dir().join("appendonlydir").metadata().ok());
-    assert_eq!(folder.permissions().mode() & 0o022, 0);
+    let dir = wait_for("the directory", || server.dir().join("appendonlydir").metadata().ok());
+    assert_eq!(dir.permissions().mode() & 0o022, 0);
 }
 
 #[test]
 fn a_base_without_a_snapshot_has_only_commands_and_all_data() {
-    let folder = ochre_testkit::Folder::new("commands");
+    let dir = ochre_testkit::TempDir::new("commands");
     let options =
         ["--appendonly", "yes", "--aof-use-rdb-preamble", "no", "--enable-debug-command", "yes"];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     ochre_testkit::sample::fill(&mut client, 200);
     for command in [
@@ -220,14 +220,14 @@ fn a_base_without_a_snapshot_has_only_commands_and_all_data() {
     ochre_testkit::raw::wait_until("the rewrite ends", || {
         server.log().contains("rewrite finished successfully")
     });
-    let base = std::fs::read(folder.join("appendonlydir/appendonly.aof.2.base.aof")).unwrap();
+    let base = std::fs::read(dir.join("appendonlydir/appendonly.aof.2.base.aof")).unwrap();
     let text = String::from_utf8_lossy(&base);
     assert!(
         ["RPUSH", "ZADD", "XCLAIM", "RESTORE"].iter().all(|name| text.contains(name))
             && !text.contains("REDIS0")
     );
     server.kill();
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     assert_eq!(look(&mut server.client()), before);
     assert!(!server.log().contains("no checksum"), "{}", server.log());
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Program, Server, TempDir};
 
 use crate::persistence::save_format::{digest, fill, stop};
 
@@ -27,39 +27,39 @@ pub(crate) fn await_backup(client: &mut Client) -> String {
     })
 }
 
-fn names(folder: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(folder).into_iter().flatten();
+fn names(dir: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten();
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 /// Starts a server that must fail, and returns its output.
-pub(crate) fn fails_to_start(prefix: &[String], folder: &Folder, url: &str) -> String {
+pub(crate) fn fails_to_start(prefix: &[String], dir: &TempDir, url: &str) -> String {
     let binary = Program::Ochre.find().unwrap();
     let binary = binary.to_str().unwrap();
     let mut words = prefix.iter().map(String::as_str).chain([binary]);
     let mut child = Command::new(words.next().unwrap())
         .args(words)
         .args(["--port", "0", "--unixsocket", "socket", "--restore-url", url, "--dir"])
-        .arg(folder.path())
-        .current_dir(folder.path())
+        .arg(dir.path())
+        .current_dir(dir.path())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut text = String::new();
     child.stdout.take().unwrap().read_to_string(&mut text).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(1), "{text}");
-    assert!(!folder.path().join("dump.rdb").exists(), "nothing half is left: {text}");
-    assert!(names(folder.path()).iter().all(|name| !name.starts_with("temp-")), "{text}");
+    assert!(!dir.path().join("dump.rdb").exists(), "nothing half is left: {text}");
+    assert!(names(dir.path()).iter().all(|name| !name.starts_with("temp-")), "{text}");
     text
 }
 
 #[test]
 fn a_backup_in_a_directory_can_be_restored() {
     simulate!();
-    let work = Folder::new("backup-work");
-    let backups = Folder::new("backup-folder");
-    let folder = backups.path().join("of/this/server");
-    fs::create_dir_all(&folder).unwrap();
+    let work = TempDir::new("backup-work");
+    let backups = TempDir::new("backup-directory");
+    let dir = backups.path().join("of/this/server");
+    fs::create_dir_all(&dir).unwrap();
     // Create backups from the same hour and from other periods, plus unrelated files.
     let old = |stamp: &str| format!("ochre-00000000-{stamp}Z.rdb");
     let [a, b, c, d, e, f] = [
@@ -73,9 +73,9 @@ fn a_backup_in_a_directory_can_be_restored() {
     .map(old);
     let foreign = ["dump.rdb".to_owned(), "ochre-notes.txt".to_owned()];
     for name in [&a, &b, &c, &d, &e, &f].into_iter().chain(&foreign) {
-        fs::write(folder.join(name), "x").unwrap();
+        fs::write(dir.join(name), "x").unwrap();
     }
-    let url = format!("file://{}", folder.display());
+    let url = format!("file://{}", dir.display());
     let mut server = work.server(&[]);
     let mut client = server.client();
     fill(&mut client);
@@ -96,9 +96,9 @@ fn a_backup_in_a_directory_can_be_restored() {
     assert_eq!(client.shown("CONFIG SET backup-schedule weekly"), "OK");
     assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
     wait_until("the first backup and its clean-up", || {
-        backup_field(&mut client, "in_progress") == "0" && names(&folder).len() == 6
+        backup_field(&mut client, "in_progress") == "0" && names(&dir).len() == 6
     });
-    let now = names(&folder);
+    let now = names(&dir);
     for name in [&c, &e, &f].into_iter().chain(&foreign) {
         assert!(now.contains(name), "{name}: {now:?}");
     }
@@ -108,7 +108,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     assert_eq!(backup_field(&mut client, "enabled"), "1");
     assert_eq!(backup_field(&mut client, "last_status"), "ok");
     assert_eq!(backup_field(&mut client, "last_url"), format!("{url}/{newest}"));
-    let size = fs::metadata(folder.join(newest)).unwrap().len().to_string();
+    let size = fs::metadata(dir.join(newest)).unwrap().len().to_string();
     assert_eq!(backup_field(&mut client, "last_size"), size);
     let last: i64 = backup_field(&mut client, "last_time").parse().unwrap();
     let next = wait_for("the time of the next backup", || {
@@ -130,7 +130,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     stop(server);
 
     // A new server restores the newest backup.
-    let fresh = Folder::new("backup-fresh");
+    let fresh = TempDir::new("backup-fresh");
     let server = fresh.server(&["--restore-url", &format!("{url}/")]);
     assert_eq!(digest(&mut server.client()), changed);
     assert_eq!(server.client().integer("FCALL one 0"), 1);
@@ -146,7 +146,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     stop(server);
 
     // With an append-only file the backup is its base.
-    let fresh = Folder::new("backup-aof");
+    let fresh = TempDir::new("backup-aof");
     let options = ["--restore-url", &url, "--appendonly", "yes"];
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), changed);
@@ -160,7 +160,7 @@ fn a_backup_in_a_directory_can_be_restored() {
 #[test]
 fn a_broken_backup_is_not_restored() {
     simulate!();
-    let backups = Folder::new("backup-broken");
+    let backups = TempDir::new("backup-broken");
     let url = format!("file://{}", backups.path().display());
     // Without compression, the file's middle byte belongs to the value.
     let options = ["--backup-schedule", "weekly", "--rdbcompression", "no"];
@@ -182,7 +182,7 @@ fn a_broken_backup_is_not_restored() {
     fs::write(&newer, &broken).unwrap();
     fs::write(&newest, &bytes[..bytes.len() - 3]).unwrap();
 
-    let fresh = Folder::new("backup-broken-fresh");
+    let fresh = TempDir::new("backup-broken-fresh");
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(server.client().integer("EXISTS key"), 1);
     let log = server.log();
@@ -191,7 +191,7 @@ fn a_broken_backup_is_not_restored() {
     stop(server);
 
     // There is no fallback if the broken backup is named explicitly or is the only one.
-    let fresh = Folder::new("backup-broken-named");
+    let fresh = TempDir::new("backup-broken-named");
     let named = format!("file://{}", newer.display());
     let text = fails_to_start(&[], &fresh, &named);
     assert!(text.contains("Fatal error restoring from"), "{text}");
@@ -199,7 +199,7 @@ fn a_broken_backup_is_not_restored() {
     fs::remove_file(&good).unwrap();
     let text = fails_to_start(&[], &fresh, &url);
     assert!(text.contains("all 2 backups are corrupt"), "{text}");
-    let text = fails_to_start(&[], &fresh, "file:///no/such/folder");
+    let text = fails_to_start(&[], &fresh, "file:///no/such/directory");
     assert!(text.contains("there is no backup"), "{text}");
     let text = fails_to_start(&[], &fresh, "ftp://host/x");
     assert!(text.contains("is no destination for backups"), "{text}");
@@ -208,7 +208,7 @@ fn a_broken_backup_is_not_restored() {
 #[test]
 fn failures_are_shown_and_tried_again() {
     simulate!();
-    let backups = Folder::new("backup-failure");
+    let backups = TempDir::new("backup-failure");
     // A file occupies the backup directory's path.
     let place = backups.path().join("place");
     fs::write(&place, "x").unwrap();

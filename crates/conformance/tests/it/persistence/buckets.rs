@@ -13,7 +13,7 @@ use std::time::Duration;
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::may_use;
 use ochre_testkit::time::Instant;
-use ochre_testkit::{Folder, Program, Server, free_port};
+use ochre_testkit::{Program, Server, TempDir, free_port};
 
 use crate::persistence::backups::{await_backup, backup_field, fails_to_start};
 use crate::persistence::save_format::stop;
@@ -61,10 +61,10 @@ struct Moto {
 }
 
 impl Moto {
-    fn start(folder: &Folder) -> Self {
+    fn start(dir: &TempDir) -> Self {
         let program = python_programs("s3", "requirements-s3.txt").join("moto_server");
         let port = free_port();
-        let log = folder.path().join("moto.log");
+        let log = dir.path().join("moto.log");
         let out = File::create(&log).unwrap();
         let err = File::options().append(true).open(&log);
         let child = Command::new(program)
@@ -111,7 +111,7 @@ fn a_backup_in_s3_can_be_restored() {
     if !has_object_stores() {
         return;
     }
-    let work = Folder::new("backup-s3");
+    let work = TempDir::new("backup-s3");
     let moto = Moto::start(&work);
     let environment = s3_environment(moto.port);
     let prefix: Vec<&str> = environment.iter().map(String::as_str).collect();
@@ -146,7 +146,7 @@ fn a_backup_in_s3_can_be_restored() {
         assert!(server.log().contains("Restored "));
         stop(server);
     }
-    let fresh = Folder::new("backup-s3-failure");
+    let fresh = TempDir::new("backup-s3-failure");
     let text = fails_to_start(&environment, &fresh, "s3://bucket/nothing/here");
     assert!(text.contains("there is no backup"), "{text}");
     let text = fails_to_start(&environment, &fresh, "s3://no-such-bucket/x");

@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 /// Runs a program. Returns its exit code and output.
 fn run(program: &Path, args: &[&str], input: &str) -> (i32, String) {
@@ -98,16 +98,16 @@ fn the_program_name_selects_the_checker() {
 const ALWAYS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 /// Runs commands on a server with an AOF, and kills it. Returns the last reply.
-fn session(folder: &Folder, program: &Program, lines: &[&str]) -> String {
-    let server = folder.run(program, &ALWAYS);
+fn session(dir: &TempDir, program: &Program, lines: &[&str]) -> String {
+    let server = dir.run(program, &ALWAYS);
     let mut client = server.client();
     let mut replies = Vec::from_iter(lines.iter().map(|line| client.shown(line)));
     replies.pop().unwrap()
 }
 
 /// Runs the checker on the manifest, and confirms its question.
-fn check_aof(folder: &Folder, options: &[&str]) -> (i32, String) {
-    let manifest = folder.join("appendonlydir/appendonly.aof.manifest");
+fn check_aof(dir: &TempDir, options: &[&str]) -> (i32, String) {
+    let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
     run(&ochre(), &[&["--check-aof"], options, &[manifest.to_str().unwrap()]].concat(), "y\n")
 }
 
@@ -117,38 +117,38 @@ fn a_torn_checksum_line_that_redis_has_appended_to_is_repaired_without_loss() {
     let large = format!(r#"SET a "{}""#, r"\x00".repeat(2000));
 
     for (write, missing) in [("SET a 1", 1), ("SET a 1", usize::MAX), (&large, 2), (&large, 7)] {
-        let folder = Folder::new("torn-note");
-        session(&folder, &Program::Ochre, &[write]);
+        let dir = TempDir::new("torn-note");
+        session(&dir, &Program::Ochre, &[write]);
 
-        let path = folder.join("appendonlydir/appendonly.aof.1.incr.aof");
+        let path = dir.join("appendonlydir/appendonly.aof.1.incr.aof");
         let whole = std::fs::read_to_string(&path).unwrap();
         let value = whole.rfind('$').unwrap();
         let note = value + whole[value..].find('#').unwrap();
         let length = whole[note..].find('\n').unwrap() + 1;
         std::fs::write(&path, &whole[..note + length.saturating_sub(missing).max(1)]).unwrap();
 
-        session(&folder, &Program::Redis7, &["SET b 2"]);
-        assert_eq!(check_aof(&folder, &[]).0, 1);
+        session(&dir, &Program::Redis7, &["SET b 2"]);
+        assert_eq!(check_aof(&dir, &[]).0, 1);
 
-        let (code, text) = check_aof(&folder, &["--fix"]);
+        let (code, text) = check_aof(&dir, &["--fix"]);
         assert_eq!(code, 0, "{text}");
         for program in [Program::Redis7, Program::Ochre] {
-            assert_eq!(session(&folder, &program, &["EXISTS a b"]), "(int) 2", "{text}");
+            assert_eq!(session(&dir, &program, &["EXISTS a b"]), "(int) 2", "{text}");
         }
     }
 }
 
 #[test]
 fn the_copy_for_other_tools_has_all_data_and_no_checksum_line() {
-    let folder = Folder::new("original");
+    let dir = TempDir::new("original");
     let lines = [r#"SET a "\r\n#value""#, "SELECT 3", "SET b 2", "DEBUG DIGEST"];
-    let digest = session(&folder, &Program::Ochre, &lines);
+    let digest = session(&dir, &Program::Ochre, &lines);
 
-    let other = Folder::new("copy");
+    let other = TempDir::new("copy");
     let copy = other.join("appendonly.aof");
     let options = ["--copy-to", copy.to_str().unwrap()];
-    assert_eq!(check_aof(&folder, &options).0, 0);
-    assert_eq!(check_aof(&folder, &options).0, 1, "an existing file is not replaced");
+    assert_eq!(check_aof(&dir, &options).0, 0);
+    assert_eq!(check_aof(&dir, &options).0, 1, "an existing file is not replaced");
 
     let bytes = std::fs::read(&copy).unwrap();
     assert_eq!(String::from_utf8_lossy(&bytes).matches("\r\n#").count(), 1);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::{PrintSeed, seed};
 
@@ -34,20 +34,20 @@ enum Meanwhile {
     Save,
 }
 
-/// Starts a server on `folder` and waits until it has loaded.
-fn start(folder: &Folder, fsync: &str) -> Server {
+/// Starts a server on `dir` and waits until it has loaded.
+fn start(dir: &TempDir, fsync: &str) -> Server {
     let options = ["--appendonly", "yes", "--appendfsync", fsync, "--io-threads", "2"];
-    folder.server(&options)
+    dir.server(&options)
 }
 
 /// Writes acknowledged during an endless script are in the AOF, including those of the script's own
 /// iteration.
 #[test]
 fn data_survives_sigkill_beside_a_script_that_does_not_end() {
-    let folder = Folder::new("beside-a-script");
+    let dir = TempDir::new("beside-a-script");
     let options = ["--appendonly", "yes", "--appendfsync", "always", "--io-threads", "1"];
     let busy = ["--busy-reply-threshold", "50", "--enable-debug-command", "yes"];
-    let mut server = folder.run(&Program::Ochre, &[&options[..], &busy].concat());
+    let mut server = dir.run(&Program::Ochre, &[&options[..], &busy].concat());
     let [mut sleeper, mut writer, mut runner] = [(); 3].map(|()| server.client());
     for client in [&mut writer, &mut runner] {
         client.cmd(&["PING"]);
@@ -60,7 +60,7 @@ fn data_survives_sigkill_beside_a_script_that_does_not_end() {
     runner.send(&["EVAL", "while true do end", "0"]);
     assert_eq!(writer.reply(), Value::Status(b"OK".to_vec()));
     server.kill();
-    let server = folder.run(&Program::Ochre, &options);
+    let server = dir.run(&Program::Ochre, &options);
     assert_eq!(server.client().cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
 }
 
@@ -108,11 +108,11 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);
-    let folder = Folder::new(name);
+    let dir = TempDir::new(name);
     let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::default()).collect();
     let asked = std::env::var("OCHRE_ROUNDS").ok().and_then(|text| text.parse().ok());
     for round in 0..asked.unwrap_or(ROUNDS) {
-        let mut server = start(&folder, fsync);
+        let mut server = start(&dir, fsync);
         check(&mut server.client(), &writers, &format!("{name}, round {round}"));
         let port = server.port();
         let stop = AtomicBool::new(false);
@@ -130,7 +130,7 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
             stop.store(true, Ordering::SeqCst);
         });
     }
-    let server = start(&folder, fsync);
+    let server = start(&dir, fsync);
     check(&mut server.client(), &writers, &format!("{name}, at the end"));
     let written: u64 = writers.iter().map(|w| w.acknowledged.load(Ordering::SeqCst)).sum();
     assert!(written > 0, "nothing was written, so nothing was tested");

@@ -5,7 +5,7 @@
 use std::fs;
 use std::process::Command;
 
-use ochre_testkit::{Client, Folder, Program};
+use ochre_testkit::{Client, Program, TempDir};
 
 use super::machine::{await_idle, await_info};
 use crate::replication::replica::{await_link, follow, ochre};
@@ -16,9 +16,9 @@ const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 const NO_POSITION: &str = "The AOF has no replication position";
 
 /// The directory of a killed server that has set 100 keys and then run `commands`.
-fn written(commands: &[&str]) -> Folder {
-    let folder = Folder::new("damage");
-    let server = folder.server(AOF);
+fn written(commands: &[&str]) -> TempDir {
+    let dir = TempDir::new("damage");
+    let server = dir.server(AOF);
     let mut client = server.client();
     for key in 0..100 {
         client.line(&format!("SET key:{key} value:{key}:{}", "x".repeat(1000)));
@@ -26,29 +26,29 @@ fn written(commands: &[&str]) -> Folder {
     for command in commands {
         client.line(command);
     }
-    folder
+    dir
 }
 
-fn edit(folder: &Folder, name: &str, from: &str, to: &str) {
-    let text = fs::read_to_string(folder.join(name)).unwrap();
+fn edit(dir: &TempDir, name: &str, from: &str, to: &str) {
+    let text = fs::read_to_string(dir.join(name)).unwrap();
     assert!(text.contains(from), "{from}");
-    fs::write(folder.join(name), text.replacen(from, to, 1)).unwrap();
+    fs::write(dir.join(name), text.replacen(from, to, 1)).unwrap();
 }
 
-/// Runs the program in `folder`, and returns its output. It must fail without changing the AOF.
-fn refusal(folder: &Folder, options: &[&str]) -> String {
-    let before = fs::read(folder.join(INCREMENT)).unwrap();
+/// Runs the program in `dir`, and returns its output. It must fail without changing the AOF.
+fn refusal(dir: &TempDir, options: &[&str]) -> String {
+    let before = fs::read(dir.join(INCREMENT)).unwrap();
     let mut command = Command::new("timeout");
     command.arg("30").arg(Program::Ochre.find().unwrap()).args(options);
-    let ended = command.current_dir(folder.path()).output().unwrap();
+    let ended = command.current_dir(dir.path()).output().unwrap();
     let log = String::from_utf8_lossy(&ended.stdout).into_owned();
     assert_eq!(ended.status.code(), Some(1), "{log}");
-    assert!(fs::read(folder.join(INCREMENT)).unwrap() == before);
+    assert!(fs::read(dir.join(INCREMENT)).unwrap() == before);
     log
 }
 
-fn refused_start(folder: &Folder) -> String {
-    refusal(folder, &["--port", "0", "--unixsocket", "socket", "--appendonly", "yes"])
+fn refused_start(dir: &TempDir) -> String {
+    refusal(dir, &["--port", "0", "--unixsocket", "socket", "--appendonly", "yes"])
 }
 
 #[test]
@@ -60,13 +60,13 @@ fn damage_prevents_startup_and_the_suggested_repair_works() {
         ("$6\r\nkey:95", "%6\r\nkey:95"),
         (&value, &"\0".repeat(value.len())),
     ] {
-        let folder = written(&[]);
-        edit(&folder, INCREMENT, from, to);
-        assert!(refusal(&folder, &["--check-aof", MANIFEST]).contains("is not valid"));
-        let log = refused_start(&folder);
+        let dir = written(&[]);
+        edit(&dir, INCREMENT, from, to);
+        assert!(refusal(&dir, &["--check-aof", MANIFEST]).contains("is not valid"));
+        let log = refused_start(&dir);
         let (_, advice) = log.split_once("--recover-until ").expect(&log);
         let (place, _) = advice.split_once(',').unwrap();
-        let server = folder.server(&[AOF, &["--recover-until", place]].concat());
+        let server = dir.server(&[AOF, &["--recover-until", place]].concat());
         assert_eq!(server.client().integer("DBSIZE"), 95);
         assert!(server.log().contains("The original AOF files are kept in"));
     }
@@ -77,64 +77,63 @@ fn a_damaged_manifest_or_an_emptied_base_file_prevents_startup() {
     for (from, to) in
         [("type i", "type h"), ("type b", "type h"), ("file ", "# "), ("type b\n", "type b\x0b")]
     {
-        let folder = written(&[]);
-        edit(&folder, MANIFEST, from, to);
-        assert!(refused_start(&folder).contains("manifest"));
+        let dir = written(&[]);
+        edit(&dir, MANIFEST, from, to);
+        assert!(refused_start(&dir).contains("manifest"));
     }
-    let folder = written(&[]);
-    fs::write(folder.join("appendonlydir/appendonly.aof.1.base.rdb"), "").unwrap();
-    assert!(refused_start(&folder).contains("is no snapshot"));
+    let dir = written(&[]);
+    fs::write(dir.join("appendonlydir/appendonly.aof.1.base.rdb"), "").unwrap();
+    assert!(refused_start(&dir).contains("is no snapshot"));
 }
 
 #[test]
 fn a_file_missing_from_the_manifest_is_reported() {
-    let folder = written(&[]);
-    fs::copy(folder.join(INCREMENT), folder.join("appendonlydir/appendonly.aof.7.incr.aof"))
-        .unwrap();
-    assert!(folder.server(AOF).log().contains("7.incr.aof, because the manifest does not list it"));
+    let dir = written(&[]);
+    fs::copy(dir.join(INCREMENT), dir.join("appendonlydir/appendonly.aof.7.incr.aof")).unwrap();
+    assert!(dir.server(AOF).log().contains("7.incr.aof, because the manifest does not list it"));
 }
 
 #[test]
 fn bytes_synced_at_startup_are_not_mistaken_for_a_torn_write() {
-    let folder = written(&["CONFIG SET appendfsync no", &format!("SET last {}", "y".repeat(2000))]);
-    drop(folder.server(AOF));
-    edit(&folder, INCREMENT, &"y".repeat(2000), &"\0".repeat(2000));
-    assert!(refused_start(&folder).contains("do not match the checksum"));
+    let dir = written(&["CONFIG SET appendfsync no", &format!("SET last {}", "y".repeat(2000))]);
+    drop(dir.server(AOF));
+    edit(&dir, INCREMENT, &"y".repeat(2000), &"\0".repeat(2000));
+    assert!(refused_start(&dir).contains("do not match the checksum"));
 }
 
 #[test]
 fn bytes_truncated_from_the_aof_are_kept_and_reported_each_time() {
-    let folder = written(&[]);
-    let whole = fs::read(folder.join(INCREMENT)).unwrap();
+    let dir = written(&[]);
+    let whole = fs::read(dir.join(INCREMENT)).unwrap();
     let first = format!("{INCREMENT}.cut-at-{}", whole.len());
     let copies = [(first.clone(), "*2\r\n$3\r\nDE"), (first + ".2", "*1\r\n$5\r\nMULTI\r\n")];
     for (name, tail) in &copies {
-        fs::write(folder.join(INCREMENT), [&whole, tail.as_bytes()].concat()).unwrap();
-        assert!(folder.server(AOF).log().contains(&format!("are kept in {name}\n")));
+        fs::write(dir.join(INCREMENT), [&whole, tail.as_bytes()].concat()).unwrap();
+        assert!(dir.server(AOF).log().contains(&format!("are kept in {name}\n")));
     }
     for (name, tail) in copies {
-        assert_eq!(fs::read_to_string(folder.join(name)).unwrap(), tail);
+        assert_eq!(fs::read_to_string(dir.join(name)).unwrap(), tail);
     }
 }
 
 #[test]
 fn files_whose_manifest_is_missing_are_kept() {
-    let folder = written(&[]);
-    let path = |name| folder.join(format!("appendonlydir/appendonly.aof.1.{name}"));
+    let dir = written(&[]);
+    let path = |name| dir.join(format!("appendonlydir/appendonly.aof.1.{name}"));
     let before = ["base.rdb", "incr.aof"].map(|name| fs::read(path(name)).unwrap());
     for _ in 0..2 {
-        fs::remove_file(folder.join(MANIFEST)).unwrap();
-        folder.server(AOF).client().line("SET other 1");
+        fs::remove_file(dir.join(MANIFEST)).unwrap();
+        dir.server(AOF).client().line("SET other 1");
     }
     assert!(["base.unlisted", "incr.unlisted"].map(|name| fs::read(path(name)).unwrap()) == before);
 }
 
 #[test]
 fn a_person_deletes_a_flushall_with_an_editor() {
-    let folder = written(&["FLUSHALL", "SET later 1"]);
-    edit(&folder, INCREMENT, "*1\r\n$8\r\nFLUSHALL\r\n", "");
+    let dir = written(&["FLUSHALL", "SET later 1"]);
+    edit(&dir, INCREMENT, "*1\r\n$8\r\nFLUSHALL\r\n", "");
     for round in 1..=2 {
-        let server = folder.server(AOF);
+        let server = dir.server(AOF);
         assert_eq!(server.client().integer("INCR round"), round);
         assert_eq!(server.client().integer("DBSIZE"), 102);
         assert!(server.log().contains("was edited") && server.log().contains(NO_POSITION));
@@ -147,14 +146,14 @@ fn redis_can_append_to_an_aof_of_ochre() {
         if !peer.is_available() {
             continue;
         }
-        let folder = written(&["INCR n"]);
-        assert_eq!(folder.run(&peer, AOF).client().integer("INCR n"), 2);
-        let server = folder.server(AOF);
+        let dir = written(&["INCR n"]);
+        assert_eq!(dir.run(&peer, AOF).client().integer("INCR n"), 2);
+        let server = dir.server(AOF);
         assert!(server.log().contains("has no checksum") && server.log().contains(NO_POSITION));
         assert_eq!(server.client().integer("INCR n"), 3);
         let position = position(&mut server.client());
         drop(server);
-        let log = folder.server(AOF).log();
+        let log = dir.server(AOF).log();
         assert!(log.contains(&position) && !log.contains("unchecked"), "{log}");
     }
 }
@@ -171,8 +170,8 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
     let primary = ochre(&["--repl-ping-replica-period", "3600"]);
     let mut writer = primary.client();
     for commands in [&[][..], &["BGREWRITEAOF"], &["REPLICAOF NO ONE", "SET own 1"]] {
-        let folder = Folder::new("position");
-        let replica = folder.server(&[AOF, &["--aof-timestamp-enabled", "yes"]].concat());
+        let dir = TempDir::new("position");
+        let replica = dir.server(&[AOF, &["--aof-timestamp-enabled", "yes"]].concat());
         let mut client = replica.client();
         follow(&mut client, &primary);
         await_link(&mut client);
@@ -188,7 +187,7 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
         await_idle(&mut client);
         let position = position(&mut client);
         drop(replica);
-        let log = folder.server(AOF).log();
+        let log = dir.server(AOF).log();
         assert!(log.contains(&position), "{commands:?}: {position}{log}");
     }
 }
@@ -196,24 +195,24 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
 #[test]
 fn a_base_of_commands_is_loaded_whole_or_not_at_all() {
     const BASE: &str = "appendonlydir/appendonly.aof.2.base.aof";
-    let folder = written(&[]);
+    let dir = written(&[]);
     // `refusal` reads the first incremental file.
     let options = ["--aof-use-rdb-preamble", "no", "--aof-disable-auto-gc", "yes"];
-    let mut server = folder.server(&[AOF, &options].concat());
+    let mut server = dir.server(&[AOF, &options].concat());
     let mut client = server.client();
     client.line("BGREWRITEAOF");
     await_idle(&mut client);
     server.kill();
     let earlier = "--port 0 --unixsocket socket --appendonly yes --recover-until time:1000000000";
-    let log = refusal(&folder, &Vec::from_iter(earlier.split(' ')));
+    let log = refusal(&dir, &Vec::from_iter(earlier.split(' ')));
     assert!(log.contains("the base was written at"), "{log}");
 
-    let whole = fs::read_to_string(folder.join(BASE)).unwrap();
+    let whole = fs::read_to_string(dir.join(BASE)).unwrap();
     let last_command = whole.rfind('*').unwrap();
     for damaged in ["", &whole[..last_command], &whole.replace("value:7:", "value:8:")] {
-        fs::write(folder.join(BASE), damaged).unwrap();
-        refusal(&folder, &["--check-aof", MANIFEST]);
-        let log = refused_start(&folder);
+        fs::write(dir.join(BASE), damaged).unwrap();
+        refusal(&dir, &["--check-aof", MANIFEST]);
+        let log = refused_start(&dir);
         assert!(log.contains("a replica or a backup") && !log.contains("--fix"), "{log}");
     }
 }

@@ -8,28 +8,28 @@ use std::process::Command;
 use std::time::Duration;
 
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 /// Timeout for an expected condition.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// File size limit while the disk is full, in bytes.
 const LIMIT: usize = 256 << 10;
 const LIMITED: [&str; 4] =
     ["sh", "-c", "trap '' XFSZ; exec prlimit --fsize=262144: \"$@\"", "limited"];
 
-/// Starts a server on `folder` and waits until it has loaded.
-fn start(folder: &Folder, prefix: &[&str], options: &[&str]) -> Server {
-    folder.run_behind(prefix, &Program::Ochre, options)
+/// Starts a server on `dir` and waits until it has loaded.
+fn start(dir: &TempDir, prefix: &[&str], options: &[&str]) -> Server {
+    dir.run_behind(prefix, &Program::Ochre, options)
 }
 
 /// Names of files that a save or a rewrite has left behind.
-fn leftovers(folder: &Folder) -> Vec<String> {
-    let names = |folder: &Path| {
-        let entries = std::fs::read_dir(folder).into_iter().flatten();
+fn leftovers(dir: &TempDir) -> Vec<String> {
+    let names = |dir: &Path| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten();
         let name = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
         entries.map(|entry| name(entry.unwrap())).collect::<Vec<_>>()
     };
-    let all = [names(folder.path()), names(&folder.join("appendonlydir"))].concat();
+    let all = [names(dir.path()), names(&dir.join("appendonlydir"))].concat();
     all.into_iter().filter(|name| name.starts_with("temp")).collect()
 }
 
@@ -38,7 +38,7 @@ fn ok(text: &str) -> Value {
 }
 
 fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(5));
@@ -86,9 +86,9 @@ fn has(client: &mut Client, n: usize) -> bool {
 
 #[test]
 fn aof_writes_resume_when_disk_space_is_free() {
-    let folder = Folder::new("full-aof");
+    let dir = TempDir::new("full-aof");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec", "--io-threads", "2"];
-    let mut server = start(&folder, &LIMITED, &options);
+    let mut server = start(&dir, &LIMITED, &options);
     let mut client = server.client();
     let (count, error) = fill(&mut client);
     assert!(error.starts_with("MISCONF Errors writing to the AOF file: "), "{error}");
@@ -110,7 +110,7 @@ fn aof_writes_resume_when_disk_space_is_free() {
     await_that("it says so", || info(&mut client, "aof_last_write_status") == "ok");
     server.kill();
     // All acknowledged writes survive, including those whose disk write was delayed.
-    let server = start(&folder, &[], &options);
+    let server = start(&dir, &[], &options);
     let mut client = server.client();
     assert!((0..count).all(|n| has(&mut client, n)));
     assert_eq!(client.cmd(&["DBSIZE"]), Value::Integer(count as i64 + 1));
@@ -120,20 +120,20 @@ fn aof_writes_resume_when_disk_space_is_free() {
 /// selected.
 #[test]
 fn a_rewrite_on_a_full_disk_changes_nothing() {
-    let folder = Folder::new("full-rewrite");
+    let dir = TempDir::new("full-rewrite");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec"];
-    let mut server = start(&folder, &LIMITED, &options);
+    let mut server = start(&dir, &LIMITED, &options);
     let mut client = server.client();
     assert_eq!(client.cmd(&["SELECT", "3"]), ok("OK"));
     let (count, _) = fill(&mut client);
     assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "ok");
     client.cmd(&["BGREWRITEAOF"]);
     await_that("it fails", || info(&mut client, "aof_last_bgrewrite_status") == "err");
-    assert_eq!(leftovers(&folder), [""; 0]);
+    assert_eq!(leftovers(&dir), [""; 0]);
     make_room(&server);
     await_that("writes are taken again", || client.cmd(&["SET", "after", "x"]) == ok("OK"));
     server.kill();
-    let server = start(&folder, &[], &options);
+    let server = start(&dir, &[], &options);
     let mut client = server.client();
     assert_eq!(client.cmd(&["DBSIZE"]), Value::Integer(0), "nothing went elsewhere");
     client.cmd(&["SELECT", "3"]);
@@ -143,23 +143,23 @@ fn a_rewrite_on_a_full_disk_changes_nothing() {
 
 #[test]
 fn writes_before_the_disk_was_full_are_intact() {
-    let folder = Folder::new("full-kill");
+    let dir = TempDir::new("full-kill");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec"];
-    let mut server = start(&folder, &LIMITED, &options);
+    let mut server = start(&dir, &LIMITED, &options);
     let (count, _) = fill(&mut server.client());
     server.kill();
     // The kill may fall between a write attempt and its truncation. As in Redis and Valkey, the
     // failed write may have been acknowledged; all others must survive.
-    let server = start(&folder, &[], &options);
+    let server = start(&dir, &[], &options);
     let mut client = server.client();
     assert!((0..count - 1).all(|n| has(&mut client, n)));
 }
 
 #[test]
 fn appendfsync_always_exits_on_a_full_disk() {
-    let folder = Folder::new("full-always");
+    let dir = TempDir::new("full-always");
     let options = ["--appendonly", "yes", "--appendfsync", "always"];
-    let mut server = start(&folder, &LIMITED, &options);
+    let mut server = start(&dir, &LIMITED, &options);
     let mut client = server.client();
     let mut count = 0;
     while let Ok(reply) = client.try_cmd(&["SET", &format!("key:{count}"), &value(count)]) {
@@ -168,38 +168,38 @@ fn appendfsync_always_exits_on_a_full_disk() {
     }
     assert_eq!(server.await_exit(), Some(1));
     assert!(server.log().contains("Can't recover from AOF write error"), "{}", server.log());
-    let server = start(&folder, &[], &options);
+    let server = start(&dir, &[], &options);
     let mut client = server.client();
     assert!(count > LIMIT / 2048 && (0..count).all(|n| has(&mut client, n)));
 }
 
 #[test]
 fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
-    let folder = Folder::new("full-rdb");
-    let mut server = start(&folder, &LIMITED, &["--save", "3600 100000"]);
+    let dir = TempDir::new("full-rdb");
+    let mut server = start(&dir, &LIMITED, &["--save", "3600 100000"]);
     let mut client = server.client();
     assert_eq!(client.cmd(&["SET", "k", "v"]), ok("OK"));
     assert_eq!(client.cmd(&["SAVE"]), ok("OK"));
-    let old = std::fs::read(folder.join("dump.rdb")).unwrap();
+    let old = std::fs::read(dir.join("dump.rdb")).unwrap();
     for n in 0..2 * LIMIT / 1024 {
         assert_eq!(client.cmd(&["SET", &format!("key:{n}"), &value(n)]), ok("OK"));
     }
     client.cmd(&["BGSAVE"]);
     await_that("BGSAVE fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
-    assert!(std::fs::read(folder.join("dump.rdb")).unwrap() == old, "the old file is untouched");
-    assert_eq!(leftovers(&folder), [""; 0]);
+    assert!(std::fs::read(dir.join("dump.rdb")).unwrap() == old, "the old file is untouched");
+    assert_eq!(leftovers(&dir), [""; 0]);
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert!(has(&mut client, 0) && has(&mut client, LIMIT / 1024));
     let Value::Error(_) = client.cmd(&["SAVE"]) else { panic!("SAVE fails, too") };
-    assert!(std::fs::read(folder.join("dump.rdb")).unwrap() == old, "the old file is untouched");
-    assert_eq!(leftovers(&folder), [""; 0]);
+    assert!(std::fs::read(dir.join("dump.rdb")).unwrap() == old, "the old file is untouched");
+    assert_eq!(leftovers(&dir), [""; 0]);
     make_room(&server);
     client.cmd(&["BGSAVE"]);
     await_that("BGSAVE works", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), ok("OK"));
     server.kill();
-    let server = start(&folder, &[], &[]);
+    let server = start(&dir, &[], &[]);
     let mut client = server.client();
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     assert!((0..2 * LIMIT / 1024).all(|n| has(&mut client, n)));
@@ -207,9 +207,9 @@ fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
 
 #[test]
 fn a_rewrite_that_does_not_fit_harms_nothing() {
-    let folder = Folder::new("full-rewrite");
+    let dir = TempDir::new("full-rewrite");
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "yes"];
-    let mut server = start(&folder, &LIMITED, &options);
+    let mut server = start(&dir, &LIMITED, &options);
     make_room(&server);
     let mut client = server.client();
     let count = 2 * LIMIT / 1024;
@@ -226,7 +226,7 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
             info(&mut client, "aof_rewrite_in_progress") == "0"
                 && info(&mut client, "aof_last_bgrewrite_status") == "err"
         });
-        assert_eq!(leftovers(&folder), [""; 0]);
+        assert_eq!(leftovers(&dir), [""; 0]);
         let key = format!("after:{round}");
         await_that("writes go on", || client.cmd(&["SET", &key, "x"]) == ok("OK"));
     }
@@ -236,7 +236,7 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
     await_that("it is over", || info(&mut client, "aof_rewrite_in_progress") == "0");
     client.cmd(&["SET", "last", "x"]);
     server.kill();
-    let server = start(&folder, &[], &options);
+    let server = start(&dir, &[], &options);
     let mut client = server.client();
     assert!((0..count).all(|n| has(&mut client, n)));
     assert_eq!(client.cmd(&["EXISTS", "after:0", "after:1", "last"]), Value::Integer(3));
@@ -244,8 +244,8 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
 
 #[test]
 fn a_full_aof_stops_the_shutdown_until_it_is_switched_off() {
-    let folder = Folder::new("full-aof-off");
-    let server = start(&folder, &LIMITED, &["--appendonly", "yes"]);
+    let dir = TempDir::new("full-aof-off");
+    let server = start(&dir, &LIMITED, &["--appendonly", "yes"]);
     let mut client = server.client();
     fill(&mut client);
     assert_eq!(client.shown("SHUTDOWN"), "(err) ERR Errors trying to SHUTDOWN. Check logs.");

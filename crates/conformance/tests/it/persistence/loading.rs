@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ochre_testkit::raw::wait_for;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Folder, Program, Value, free_port};
+use ochre_testkit::{Client, Program, TempDir, Value, free_port};
 
 use crate::seed;
 use crate::support::debug_server;
@@ -15,8 +15,8 @@ const LOADING: &str = "(err) LOADING Redis is loading the dataset in memory";
 /// Options that stall loading until the test removes the delay.
 const FOREVER: [&str; 2] = ["--key-load-delay", "100000000"];
 
-fn dump(folder: &Folder) -> PathBuf {
-    folder.join("dump.rdb")
+fn dump(dir: &TempDir) -> PathBuf {
+    dir.join("dump.rdb")
 }
 
 /// Writes values of every type, with enough keys to occupy all loader threads.
@@ -54,9 +54,9 @@ fn finish_loading(client: &mut Client) {
     until("it loads", || client.shown("PING") == "PONG");
 }
 
-/// Saves a populated snapshot in `folder`, and returns the data's digest.
-fn saved(folder: &Folder) -> String {
-    let server = folder.start(&[]);
+/// Saves a populated snapshot in `dir`, and returns the data's digest.
+fn saved(dir: &TempDir) -> String {
+    let server = dir.start(&[]);
     let mut client = server.client();
     fill(&mut client);
     assert_eq!(client.shown("SAVE"), "OK");
@@ -66,9 +66,9 @@ fn saved(folder: &Folder) -> String {
 #[test]
 fn clients_get_loading_until_the_snapshot_is_loaded() {
     simulate!();
-    let folder = Folder::new("loading-rdb");
-    let digest = saved(&folder);
-    let server = folder.start(&[&FOREVER[..], &["--io-threads", "2"]].concat());
+    let dir = TempDir::new("loading-rdb");
+    let digest = saved(&dir);
+    let server = dir.start(&[&FOREVER[..], &["--io-threads", "2"]].concat());
     let mut client = server.client();
     for line in ["PING", "GET text", "SET a b", "KEYS *", "DBSIZE", "SAVE", "EVAL return 0"] {
         let line = if line.starts_with("EVAL") { "EVAL 'return 1' 0" } else { line };
@@ -86,7 +86,7 @@ fn clients_get_loading_until_the_snapshot_is_loaded() {
     assert_eq!(client.shown("CONFIG SET maxmemory 100mb"), "OK");
     assert!(!client.shown("SUBSCRIBE channel").contains("LOADING"));
     let mut client = server.client();
-    let bytes = std::fs::metadata(dump(&folder)).unwrap().len();
+    let bytes = std::fs::metadata(dump(&dir)).unwrap().len();
     for (field, expected) in
         [("loading", "1"), ("async_loading", "0"), ("loading_total_bytes", &bytes.to_string())]
     {
@@ -117,9 +117,9 @@ fn clients_get_loading_until_the_snapshot_is_loaded() {
 #[test]
 fn the_text_of_the_loading_error_follows_compat() {
     simulate!();
-    let folder = Folder::new("loading-family");
-    saved(&folder);
-    let server = folder.start(&[&FOREVER[..], &["--compat", "valkey-9"]].concat());
+    let dir = TempDir::new("loading-family");
+    saved(&dir);
+    let server = dir.start(&[&FOREVER[..], &["--compat", "valkey-9"]].concat());
     let told = "(err) LOADING Valkey is loading the dataset in memory";
     let mut client = server.client();
     assert_eq!(client.shown("PING"), told);
@@ -129,9 +129,9 @@ fn the_text_of_the_loading_error_follows_compat() {
 #[test]
 fn authentication_is_checked_before_the_loading_error() {
     simulate!();
-    let folder = Folder::new("loading-access");
-    saved(&folder);
-    let server = folder.start(&[&FOREVER[..], &["--requirepass", "secret"]].concat());
+    let dir = TempDir::new("loading-access");
+    saved(&dir);
+    let server = dir.start(&[&FOREVER[..], &["--requirepass", "secret"]].concat());
     let mut client = server.client();
     assert!(client.shown("GET text").starts_with("(err) NOAUTH"));
     assert_eq!(client.shown("AUTH secret"), "OK");
@@ -141,9 +141,9 @@ fn authentication_is_checked_before_the_loading_error() {
 #[test]
 fn clients_get_loading_until_the_aof_is_loaded() {
     simulate!();
-    let folder = Folder::new("loading-aof");
+    let dir = TempDir::new("loading-aof");
     let options = ["--appendonly", "yes"];
-    let mut server = folder.start(&options);
+    let mut server = dir.start(&options);
     let mut client = server.client();
     fill(&mut client);
     assert!(client.shown("BGREWRITEAOF").contains("started"));
@@ -153,7 +153,7 @@ fn clients_get_loading_until_the_aof_is_loaded() {
     }
     let digest = client.shown("DEBUG DIGEST");
     server.kill();
-    let server = folder.start(&[&options[..], &FOREVER].concat());
+    let server = dir.start(&[&options[..], &FOREVER].concat());
     let mut client = server.client();
     assert_eq!(client.shown("GET text"), LOADING);
     assert_eq!(client.info("persistence", "loading"), "1");
@@ -169,17 +169,17 @@ fn clients_get_loading_until_the_aof_is_loaded() {
 /// An expired key in the AOF base still exists while the following commands are replayed.
 #[test]
 fn keys_of_the_aof_base_do_not_expire_before_later_commands_are_replayed() {
-    let folder = Folder::new("loading-base");
-    let server = folder.start(&[]);
+    let dir = TempDir::new("loading-base");
+    let server = dir.start(&[]);
     let mut client = server.client();
     // The key expires after the save but before the load.
     let soon = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() + 4000;
     client.line(&format!("SET k v PXAT {soon}"));
     assert_eq!(client.shown("SAVE"), "OK");
     drop(server);
-    let parts = folder.join("appendonlydir");
+    let parts = dir.join("appendonlydir");
     std::fs::create_dir(&parts).unwrap();
-    std::fs::rename(dump(&folder), parts.join("appendonly.aof.1.base.rdb")).unwrap();
+    std::fs::rename(dump(&dir), parts.join("appendonly.aof.1.base.rdb")).unwrap();
     let commands = "*3\r\n$6\r\nAPPEND\r\n$1\r\nk\r\n$1\r\nw\r\n*2\r\n$7\r\nPERSIST\r\n$1\r\nk\r\n";
     std::fs::write(parts.join("appendonly.aof.1.incr.aof"), commands).unwrap();
     std::fs::write(
@@ -190,7 +190,7 @@ fn keys_of_the_aof_base_do_not_expire_before_later_commands_are_replayed() {
     until("the time has come", || {
         std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() > soon
     });
-    let server = folder.start(&["--appendonly", "yes"]);
+    let server = dir.start(&["--appendonly", "yes"]);
     let mut client = server.client();
     until("it is loaded", || client.shown("PING") == "PONG");
     assert_eq!(client.shown("GET k"), "\"vw\"");
@@ -200,11 +200,11 @@ fn keys_of_the_aof_base_do_not_expire_before_later_commands_are_replayed() {
 #[test]
 fn a_shutdown_during_loading_is_immediate_and_keeps_the_file() {
     simulate!();
-    let folder = Folder::new("loading-end");
-    saved(&folder);
-    let before = std::fs::read(dump(&folder)).unwrap();
+    let dir = TempDir::new("loading-end");
+    saved(&dir);
+    let before = std::fs::read(dump(&dir)).unwrap();
     for how in ["SHUTDOWN", "SHUTDOWN SAVE", "TERM"] {
-        let mut server = folder.start(&[&FOREVER[..], &["--save", "3600 1"]].concat());
+        let mut server = dir.start(&[&FOREVER[..], &["--save", "3600 1"]].concat());
         match how {
             "TERM" => {
                 server.signal("-TERM");
@@ -215,23 +215,23 @@ fn a_shutdown_during_loading_is_immediate_and_keeps_the_file() {
             }
         }
         assert_eq!(server.await_exit(), Some(0), "{how}");
-        assert_eq!(std::fs::read(dump(&folder)).unwrap(), before, "{how}");
+        assert_eq!(std::fs::read(dump(&dir)).unwrap(), before, "{how}");
     }
 }
 
 /// Starts a server that is not expected to come up, and returns its exit code and its log; the code
 /// is `None` if the server did start.
-pub(crate) fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
-    let log = std::fs::File::create(folder.join("log")).unwrap();
+pub(crate) fn try_start(dir: &Path, options: &[&str]) -> (Option<i32>, String) {
+    let log = std::fs::File::create(dir.join("log")).unwrap();
     let port = free_port();
     let mut child = std::process::Command::new(Program::Ochre.find().unwrap())
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
-        .arg(folder)
+        .arg(dir)
         .args(options)
         .stdout(log)
         .spawn()
         .unwrap();
-    let read = || std::fs::read_to_string(folder.join("log")).unwrap();
+    let read = || std::fs::read_to_string(dir.join("log")).unwrap();
     let mut status = None;
     until("it ends or runs", || {
         status = child.try_wait().unwrap();
@@ -246,21 +246,21 @@ pub(crate) fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String
 #[test]
 fn a_broken_file_prevents_startup_and_is_left_unchanged() {
     simulate!();
-    let folder = Folder::new("loading-broken");
-    saved(&folder);
-    let whole = std::fs::read(dump(&folder)).unwrap();
+    let dir = TempDir::new("loading-broken");
+    saved(&dir);
+    let whole = std::fs::read(dump(&dir)).unwrap();
     let mut changed = whole.clone();
     let at = changed.len() / 2;
     changed[at] ^= 0x10;
     for bytes in [&whole[..whole.len() / 3], &whole[..5], &[][..], &changed] {
-        std::fs::write(dump(&folder), bytes).unwrap();
-        let (code, log) = try_start(folder.path(), &[]);
+        std::fs::write(dump(&dir), bytes).unwrap();
+        let (code, log) = try_start(dir.path(), &[]);
         assert_eq!(code, Some(1), "{log}");
         assert!(log.contains("Fatal error loading the DB, check server logs. Exiting"), "{log}");
-        assert_eq!(std::fs::read(dump(&folder)).unwrap(), bytes);
+        assert_eq!(std::fs::read(dump(&dir)).unwrap(), bytes);
     }
-    std::fs::write(dump(&folder), &whole).unwrap();
-    assert_eq!(try_start(folder.path(), &[]).0, None);
+    std::fs::write(dump(&dir), &whole).unwrap();
+    assert_eq!(try_start(dir.path(), &[]).0, None);
 }
 
 /// After any single-bit flip in an AOF with an RDB preamble, the server either starts or reports
@@ -268,14 +268,14 @@ fn a_broken_file_prevents_startup_and_is_left_unchanged() {
 #[test]
 fn changed_bits_are_refused_or_harmless() {
     simulate!();
-    let folder = Folder::new("loading-bits");
+    let dir = TempDir::new("loading-bits");
     let options = ["--appendonly", "yes"];
-    let mut server = folder.start(&options);
+    let mut server = dir.start(&options);
     let mut client = server.client();
     fill(&mut client);
     client.line("DEBUG POPULATE 10 base");
     server.kill();
-    let parts = folder.join("appendonlydir");
+    let parts = dir.join("appendonlydir");
     let mut rng = ochre_base::rng::Rng::new(seed());
     for name in ["appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof"] {
         let path = parts.join(name);
@@ -285,7 +285,7 @@ fn changed_bits_are_refused_or_harmless() {
             let at = rng.below(changed.len().min(2000) as u64) as usize;
             changed[at] ^= 1 << rng.below(8);
             std::fs::write(&path, &changed).unwrap();
-            let (code, log) = try_start(folder.path(), &options);
+            let (code, log) = try_start(dir.path(), &options);
             assert!(matches!(code, None | Some(1)), "byte {at} of {name}: {code:?} {log}");
         }
         std::fs::write(&path, &whole).unwrap();
@@ -295,13 +295,13 @@ fn changed_bits_are_refused_or_harmless() {
 /// Empty collections are skipped during loading, and their keys are logged.
 #[test]
 fn keys_without_elements_are_named_in_the_log() {
-    let folder = std::env::temp_dir().join(format!("ochre-empty-keys-{}", std::process::id()));
-    drop(std::fs::remove_dir_all(&folder));
-    std::fs::create_dir_all(&folder).unwrap();
+    let dir = std::env::temp_dir().join(format!("ochre-empty-keys-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&dir));
+    std::fs::create_dir_all(&dir).unwrap();
     // Database 0; an empty set and an empty hash; the end, without a checksum.
     let file = b"REDIS0009\xFE\0\x02\x05a_set\0\x04\x06a_hash\0\xFF\0\0\0\0\0\0\0\0";
-    std::fs::write(folder.join("dump.rdb"), file).unwrap();
-    let server = debug_server(&["--dir", folder.to_str().unwrap()]);
+    std::fs::write(dir.join("dump.rdb"), file).unwrap();
+    let server = debug_server(&["--dir", dir.to_str().unwrap()]);
     let log = wait_for("the file to be loaded", || {
         let log = server.log();
         log.contains("Done loading RDB").then_some(log)
@@ -312,5 +312,5 @@ fn keys_without_elements_are_named_in_the_log() {
         assert!(log.contains(words), "{words}: {log}");
     }
     drop(server);
-    drop(std::fs::remove_dir_all(&folder));
+    drop(std::fs::remove_dir_all(&dir));
 }

@@ -8,15 +8,15 @@ use std::sync::{Mutex, mpsc};
 use ochre_base::rng::Rng;
 use ochre_disk::testing::remote::{SOCKET_VARIABLE, Service};
 use ochre_disk::testing::{Call, Image, TestDisk};
-use ochre_testkit::raw::{PATIENCE, wait_until};
-use ochre_testkit::{Client, Folder, Program, Server, free_port};
+use ochre_testkit::raw::{TIMEOUT, wait_until};
+use ochre_testkit::{Client, Program, Server, TempDir, free_port};
 
 use crate::support::text_of;
 
 /// The place and the options of a server that is started many times.
 pub(super) struct Machine {
     /// The server's `dir`. It exists on the real disk too, but its files do not.
-    pub(super) folder: Folder,
+    pub(super) dir: TempDir,
     pub(super) options: String,
     pub(super) port: u16,
 }
@@ -31,22 +31,22 @@ pub(super) struct Life {
 impl Machine {
     /// `options` are separated by spaces, and `{dir}` stands for the data directory.
     pub(super) fn new(options: &str) -> Self {
-        Self { folder: Folder::new("disk"), options: options.to_owned(), port: free_port() }
+        Self { dir: TempDir::new("disk"), options: options.to_owned(), port: free_port() }
     }
 
     pub(super) fn empty_image(&self) -> Image {
-        Image::new(self.folder.path())
+        Image::new(self.dir.path())
     }
 
     /// Starts the server with some more options, and waits until it has loaded its data.
     pub(super) fn start(&self, disk: &TestDisk, more: &str) -> Life {
-        let socket = self.folder.join("disk");
+        let socket = self.dir.join("disk");
         let service = Service::start(disk.clone(), &socket).unwrap();
         let variable = format!("{SOCKET_VARIABLE}={}", socket.display());
         let options = format!("{} {more} --port {} --set-proc-title no", self.options, self.port);
-        let options = options.replace("{dir}", self.folder.path().to_str().unwrap());
+        let options = options.replace("{dir}", self.dir.path().to_str().unwrap());
         let options = Vec::from_iter(options.split_whitespace());
-        let server = self.folder.start_behind(&["env", &variable], &Program::Ochre, &options);
+        let server = self.dir.start_behind(&["env", &variable], &Program::Ochre, &options);
         let mut client = server.client();
         // On a failing disk, PING gets MISCONF even during the load.
         wait_until("it has loaded", || !client.shown("DBSIZE").contains("LOADING"));
@@ -81,7 +81,7 @@ impl Stall {
 
     /// Waits until a call is held.
     pub(super) fn await_call(&self) {
-        self.arrived.recv_timeout(PATIENCE).unwrap();
+        self.arrived.recv_timeout(TIMEOUT).unwrap();
     }
 }
 

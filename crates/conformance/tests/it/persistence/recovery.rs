@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Program, Server, TempDir};
 
 const AOF: [&str; 4] = ["--appendonly", "yes", "--aof-timestamp-enabled", "yes"];
 
 /// The directory of a server that can recover.
-struct Recovery(Folder);
+struct Recovery(TempDir);
 
 impl Recovery {
     fn new(name: &str) -> Self {
-        Self(Folder::new(&format!("recovery-{name}")))
+        Self(TempDir::new(&format!("recovery-{name}")))
     }
 
     fn server(&self, options: &[&str]) -> Server {
@@ -61,8 +61,8 @@ fn await_data(client: &mut Client) {
 }
 
 /// The content of all files below a directory.
-fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-    let mut found: Vec<(String, Vec<u8>)> = std::fs::read_dir(folder)
+fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
+    let mut found: Vec<(String, Vec<u8>)> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap())
         .filter(|entry| entry.path().is_file())
@@ -91,8 +91,8 @@ fn later_second(client: &mut Client, than: i64) -> i64 {
 
 /// Writes data, runs `mistake`, and writes more. Returns the digest and Unix time before the
 /// mistake.
-fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
-    let mut server = folder.server(&[]);
+fn with_mistake(dir: &Recovery, mistake: &str) -> (String, i64) {
+    let mut server = dir.server(&[]);
     let mut client = server.client();
     for line in ["SET a 1", "RPUSH l 1 2 3", "SELECT 3", "HSET h f v", "SELECT 0"] {
         client.line(line);
@@ -117,16 +117,16 @@ fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
 #[test]
 fn recovery_stops_before_a_flush() {
     simulate!();
-    let folder = Recovery::new("flush");
-    let (before, _) = with_mistake(&folder, "FLUSHALL");
-    let old = files(&folder.parts());
-    let (good, text) = folder.run(&["--recover-list", "--recover-until", "before:FLUSHALL"]);
+    let dir = Recovery::new("flush");
+    let (before, _) = with_mistake(&dir, "FLUSHALL");
+    let old = files(&dir.parts());
+    let (good, text) = dir.run(&["--recover-list", "--recover-until", "before:FLUSHALL"]);
     assert!(good, "{text}");
     assert!(text.to_ascii_lowercase().contains("flushall of about 304 keys"), "{text}");
     assert!(text.contains("recovery would stop before offset:appendonly.aof."), "{text}");
-    assert_eq!(files(&folder.parts()), old, "the dry run changes nothing");
+    assert_eq!(files(&dir.parts()), old, "the dry run changes nothing");
 
-    let mut server = folder.server(&["--recover-until", "before:FLUSHALL"]);
+    let mut server = dir.server(&["--recover-until", "before:FLUSHALL"]);
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), before);
@@ -134,14 +134,14 @@ fn recovery_stops_before_a_flush() {
     client.line("SET more x");
     let now = client.shown("DEBUG DIGEST");
     server.kill();
-    let mut server = folder.server(&[]);
+    let mut server = dir.server(&[]);
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), now);
     server.kill();
 
     // The original files are preserved as a complete AOF directory.
-    let aside = folder.aside();
+    let aside = dir.aside();
     assert_eq!(aside.len(), 1);
     assert_eq!(files(&aside[0]), old);
     let undone = Recovery::new("flush-undone");
@@ -155,8 +155,8 @@ fn recovery_stops_before_a_flush() {
 /// The rewrite's cut waits for a script that deletes a key in the next second.
 #[test]
 fn a_base_is_not_dated_before_the_writes_in_it() {
-    let folder = Recovery::new("slow");
-    let mut server = folder.server(&["--io-threads", "2", "--compat", "redis-7.0"]);
+    let dir = Recovery::new("slow");
+    let mut server = dir.server(&["--io-threads", "2", "--compat", "redis-7.0"]);
     let mut client = server.client();
     let mut slow = server.client();
     client.line("SET a 1");
@@ -170,32 +170,32 @@ fn a_base_is_not_dated_before_the_writes_in_it() {
     assert_eq!(slow.reply().error(), None);
     wait_until("the rewrite ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
     server.kill();
-    let (_, text) = folder.run(&["--recover-list", "--recover-until", &format!("time:{second}")]);
+    let (_, text) = dir.run(&["--recover-list", "--recover-until", &format!("time:{second}")]);
     assert!(text.contains("the base was written at"), "{text}");
 }
 
 #[test]
 fn recovery_stops_at_a_time_or_an_offset() {
     simulate!();
-    let folder = Recovery::new("time");
-    let (before, second) = with_mistake(&folder, "DEL a l b");
+    let dir = Recovery::new("time");
+    let (before, second) = with_mistake(&dir, "DEL a l b");
     let until = format!("time:{second}");
-    let mut server = folder.server(&["--recover-until", &until]);
+    let mut server = dir.server(&["--recover-until", &until]);
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), before);
     client.line("SET more x");
     server.kill();
     // Repeating the option, as a service manager would on restart, loses no data.
-    let (good, text) = folder.run(&["--recover-until", &until]);
+    let (good, text) = dir.run(&["--recover-until", &until]);
     assert!(!good && text.contains("the base was written at"), "{text}");
 
-    let folder = Recovery::new("offset");
-    let (before, _) = with_mistake(&folder, "FLUSHDB");
-    let (_, text) = folder.run(&["--recover-list"]);
+    let dir = Recovery::new("offset");
+    let (before, _) = with_mistake(&dir, "FLUSHDB");
+    let (_, text) = dir.run(&["--recover-list"]);
     let line = text.lines().find(|line| line.to_ascii_lowercase().contains("flushdb")).unwrap();
     let place = line.split(' ').next().unwrap();
-    let server = folder.server(&["--recover-until", place]);
+    let server = dir.server(&["--recover-until", place]);
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), before);
@@ -204,19 +204,19 @@ fn recovery_stops_at_a_time_or_an_offset() {
 #[test]
 fn large_deletions_are_listed() {
     simulate!();
-    let folder = Recovery::new("large");
+    let dir = Recovery::new("large");
     let keys: Vec<String> = (0..200).map(|n| format!("base:{n}")).collect();
-    with_mistake(&folder, &format!("UNLINK {}", keys.join(" ")));
-    let (good, text) = folder.run(&["--recover-list"]);
+    with_mistake(&dir, &format!("UNLINK {}", keys.join(" ")));
+    let (good, text) = dir.run(&["--recover-list"]);
     assert!(good && text.contains(": 200 keys, about "), "{text}");
 }
 
 #[test]
 fn an_impossible_recovery_is_refused_and_changes_nothing() {
     simulate!();
-    let folder = Recovery::new("refused");
-    with_mistake(&folder, "FLUSHALL");
-    let old = files(&folder.parts());
+    let dir = Recovery::new("refused");
+    with_mistake(&dir, "FLUSHALL");
+    let old = files(&dir.parts());
     for (until, expected) in [
         ("before:SWAPDB", "there is no such command"),
         ("offset:nosuch:5", "is not in the AOF manifest"),
@@ -224,11 +224,11 @@ fn an_impossible_recovery_is_refused_and_changes_nothing() {
         ("time:99999999999", "nothing was written after that time"),
         ("yesterday", "expected time:"),
     ] {
-        let (good, text) = folder.run(&["--recover-until", until]);
+        let (good, text) = dir.run(&["--recover-until", until]);
         assert!(!good && text.contains(expected), "{until}: {text}");
     }
-    let (good, text) = folder.run(&["--appendonly", "no", "--recover-until", "before:FLUSHALL"]);
+    let (good, text) = dir.run(&["--appendonly", "no", "--recover-until", "before:FLUSHALL"]);
     assert!(!good && text.contains("requires 'appendonly yes'"), "{text}");
-    assert_eq!(files(&folder.parts()), old);
-    assert!(folder.aside().is_empty());
+    assert_eq!(files(&dir.parts()), old);
+    assert!(dir.aside().is_empty());
 }

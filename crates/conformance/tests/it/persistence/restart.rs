@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::support::{debug_server, reply_text};
 
@@ -60,8 +60,8 @@ fn stop(mut server: Server) {
 #[test]
 fn snapshots_survive_a_restart() {
     simulate!();
-    let folder = Folder::new("snapshot");
-    let server = folder.server(&["--save", "3600 1"]);
+    let dir = TempDir::new("snapshot");
+    let server = dir.server(&["--save", "3600 1"]);
     let mut client = server.client();
     fill(&mut client);
     let before = digest(&mut client);
@@ -72,41 +72,41 @@ fn snapshots_survive_a_restart() {
     let last = digest(&mut client);
     // Shutdown saves a snapshot, because save points are configured.
     stop(server);
-    let server = folder.server(&["--save", ""]);
+    let server = dir.server(&["--save", ""]);
     assert_eq!(digest(&mut server.client()), last);
     // Without save points, shutdown does not save.
     server.client().cmd(&["SET", "never", "x"]);
     stop(server);
-    let server = folder.server(&["--save", ""]);
+    let server = dir.server(&["--save", ""]);
     assert_eq!(digest(&mut server.client()), last);
 }
 
 /// Ochre and redis-server load each other's RDB files.
 #[test]
 fn ochre_and_redis_load_each_others_snapshots() {
-    let folder = Folder::new("both-ways");
-    let ours = folder.server(&["--compat", "redis-7.0", "--save", ""]);
+    let dir = TempDir::new("both-ways");
+    let ours = dir.server(&["--compat", "redis-7.0", "--save", ""]);
     let mut client = ours.client();
     fill(&mut client);
     let expected = digest(&mut client);
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let theirs = folder.run(&Program::Redis7, &["--save", ""]);
+    let theirs = dir.run(&Program::Redis7, &["--save", ""]);
     let mut client = theirs.client();
     assert_eq!(digest(&mut client), expected, "redis-server reads our file");
     client.cmd(&["SET", "theirs", "x"]);
     let expected = digest(&mut client);
     client.cmd(&["SAVE"]);
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let ours = folder.server(&["--save", ""]);
+    let ours = dir.server(&["--save", ""]);
     assert_eq!(digest(&mut ours.client()), expected, "we read its file");
 }
 
 #[test]
 fn bgsave_saves_while_clients_write() {
     simulate!();
-    let folder = Folder::new("background");
-    let server = folder.server(&["--save", ""]);
+    let dir = TempDir::new("background");
+    let server = dir.server(&["--save", ""]);
     let mut client = server.client();
     client.cmd(&["DEBUG", "POPULATE", "200000"]);
     let started = client.cmd(&["BGSAVE"]);
@@ -121,7 +121,7 @@ fn bgsave_saves_while_clients_write() {
     let Value::Bulk(stats) = client.cmd(&["INFO", "stats"]) else { panic!("a text") };
     assert!(String::from_utf8_lossy(&stats).contains("\nsnapshot_lock_waits_usec:"));
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let server = folder.server(&["--save", ""]);
+    let server = dir.server(&["--save", ""]);
     let mut client = server.client();
     assert_eq!(client.cmd(&["DBSIZE"]), Value::Integer(expected_keys));
     assert_eq!(client.cmd(&["EXISTS", "key:0", "new:0"]), Value::Integer(1));
@@ -144,10 +144,10 @@ fn wait_until_saved(client: &mut Client) {
 #[test]
 fn the_append_only_file_survives_kill() {
     simulate!();
-    let folder = Folder::new("aof");
+    let dir = TempDir::new("aof");
     for sync in ["always", "everysec"] {
         let options = ["--appendonly", "yes", "--appendfsync", sync, "--save", ""];
-        let mut server = folder.server(&options);
+        let mut server = dir.server(&options);
         let mut client = server.client();
         fill(&mut client);
         client.cmd(&["MULTI"]);
@@ -158,7 +158,7 @@ fn the_append_only_file_survives_kill() {
         client.cmd(&["EVAL", "redis.call('set','s1','a') redis.call('incr','counter')", "0"]);
         let before = digest(&mut client);
         server.kill();
-        let server = folder.server(&options);
+        let server = dir.server(&options);
         let mut client = server.client();
         assert_eq!(digest(&mut client), before, "after a restart, {sync}");
         assert_eq!(client.cmd(&["DEBUG", "LOADAOF"]), Value::Status(b"OK".to_vec()));
@@ -173,7 +173,7 @@ fn the_append_only_file_survives_kill() {
         let before = digest(&mut client);
         let mut server = server;
         server.kill();
-        let server = folder.server(&options);
+        let server = dir.server(&options);
         assert_eq!(digest(&mut server.client()), before, "after a rewrite, {sync}");
         server.client().cmd(&["FLUSHALL"]);
     }
@@ -182,26 +182,26 @@ fn the_append_only_file_survives_kill() {
 /// Ochre and redis-server load each other's append-only files.
 #[test]
 fn ochre_and_redis_load_each_others_aof() {
-    let folder = Folder::new("aof-both-ways");
+    let dir = TempDir::new("aof-both-ways");
     let options = ["--appendonly", "yes", "--save", ""];
-    let mut ours = folder.server(&[&options[..], &["--compat", "redis-7.0"]].concat());
+    let mut ours = dir.server(&[&options[..], &["--compat", "redis-7.0"]].concat());
     let mut client = ours.client();
     fill(&mut client);
     let expected = digest(&mut client);
     ours.kill();
-    let mut theirs = folder.run(&Program::Redis7, &options);
+    let mut theirs = dir.run(&Program::Redis7, &options);
     let mut client = theirs.client();
     assert_eq!(digest(&mut client), expected, "redis-server reads our files");
     client.cmd(&["SET", "theirs", "x"]);
     let expected = digest(&mut client);
     theirs.kill();
-    let ours = folder.server(&options);
+    let ours = dir.server(&options);
     assert_eq!(digest(&mut ours.client()), expected, "we read its files");
 }
 
 /// The current increment of the only append-only file in a directory.
-fn increment(folder: &Folder) -> PathBuf {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(folder.join("appendonlydir"))
+fn increment(dir: &TempDir) -> PathBuf {
+    let mut files: Vec<PathBuf> = std::fs::read_dir(dir.join("appendonlydir"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.to_string_lossy().ends_with(".incr.aof"))
@@ -214,9 +214,9 @@ fn increment(folder: &Folder) -> PathBuf {
 #[test]
 fn an_incomplete_last_aof_write_is_truncated() {
     simulate!();
-    let folder = Folder::new("torn");
+    let dir = TempDir::new("torn");
     let options = ["--appendonly", "yes", "--save", ""];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     for n in 0..5 {
         client.cmd(&["SET", "single", &n.to_string()]);
@@ -226,12 +226,12 @@ fn an_incomplete_last_aof_write_is_truncated() {
         client.cmd(&["EXEC"]);
     }
     server.kill();
-    let path = increment(&folder);
+    let path = increment(&dir);
     let whole = std::fs::read(&path).unwrap();
     let mut length = whole.len();
     while length > 0 {
         std::fs::write(&path, &whole[..length]).unwrap();
-        let mut server = folder.server(&options);
+        let mut server = dir.server(&options);
         let mut client = server.client();
         let a = client.cmd(&["GET", "a"]);
         let b = client.cmd(&["GET", "b"]);
@@ -239,7 +239,7 @@ fn an_incomplete_last_aof_write_is_truncated() {
         // The truncated file accepts new writes.
         assert_eq!(client.cmd(&["SET", "more", "x"]), Value::Status(b"OK".to_vec()));
         server.kill();
-        let server = folder.server(&options);
+        let server = dir.server(&options);
         assert_eq!(server.client().cmd(&["GET", "more"]), Value::Bulk(b"x".to_vec()));
         length = length.saturating_sub(23);
     }
@@ -249,32 +249,32 @@ fn an_incomplete_last_aof_write_is_truncated() {
 #[test]
 fn a_truncated_aof_file_may_be_followed_by_an_empty_incremental_file() {
     simulate!();
-    let folder = Folder::new("torn-rewrite");
+    let dir = TempDir::new("torn-rewrite");
     let options = ["--appendonly", "yes", "--save", ""];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     server.client().cmd(&["SET", "k", "v"]);
     server.kill();
-    let path = increment(&folder);
+    let path = increment(&dir);
     let torn = [std::fs::read(&path).unwrap(), b"*3\r\n$3\r\nSE".to_vec()].concat();
     std::fs::write(&path, torn).unwrap();
-    std::fs::write(folder.join("appendonlydir/next.aof"), "").unwrap();
-    let manifest = folder.join("appendonlydir/appendonly.aof.manifest");
+    std::fs::write(dir.join("appendonlydir/next.aof"), "").unwrap();
+    let manifest = dir.join("appendonlydir/appendonly.aof.manifest");
     let listed = std::fs::read_to_string(&manifest).unwrap() + "file next.aof seq 9 type i\n";
     std::fs::write(&manifest, listed).unwrap();
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     client.cmd(&["SET", "more", "x"]);
     server.kill();
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     assert_eq!(server.client().cmd(&["GET", "more"]), Value::Bulk(b"x".to_vec()));
 }
 
 #[test]
 fn the_append_only_file_is_switched_on_and_off() {
     simulate!();
-    let folder = Folder::new("switch");
-    let server = folder.server(&["--save", ""]);
+    let dir = TempDir::new("switch");
+    let server = dir.server(&["--save", ""]);
     let mut client = server.client();
     fill(&mut client);
     client.cmd(&["CONFIG", "SET", "appendonly", "yes"]);
@@ -288,7 +288,7 @@ fn the_append_only_file_is_switched_on_and_off() {
     assert_eq!(digest(&mut client), before);
     let mut server = server;
     server.kill();
-    let server = folder.server(&["--appendonly", "yes", "--save", ""]);
+    let server = dir.server(&["--appendonly", "yes", "--save", ""]);
     let mut client = server.client();
     assert_eq!(digest(&mut client), before);
     client.cmd(&["CONFIG", "SET", "appendonly", "no"]);
@@ -300,18 +300,18 @@ fn the_append_only_file_is_switched_on_and_off() {
 /// A legacy single-file AOF is adopted.
 #[test]
 fn a_single_file_aof_is_taken_over() {
-    let folder = Folder::new("old");
-    std::fs::write(folder.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
+    let dir = TempDir::new("old");
+    std::fs::write(dir.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
         .unwrap();
     let options = ["--appendonly", "yes", "--save", ""];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     client.cmd(&["SET", "l", "w"]);
     server.kill();
-    let left = std::fs::read_to_string(folder.join("appendonly.aof")).unwrap();
+    let left = std::fs::read_to_string(dir.join("appendonly.aof")).unwrap();
     assert!(left.contains("The data has moved"), "{left}");
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     let both = [b"v".to_vec(), b"w".to_vec()].map(Value::Bulk).to_vec();
     assert_eq!(server.client().cmd(&["MGET", "k", "l"]), Value::Array(both));
 }
@@ -319,17 +319,17 @@ fn a_single_file_aof_is_taken_over() {
 /// After a failed save, writes are refused until a save succeeds. The server tries again by itself.
 #[test]
 fn writes_stop_while_snapshots_fail() {
-    let folder = Folder::new("misconf");
-    let server = folder.server(&["--save", "3600 100000"]);
+    let dir = TempDir::new("misconf");
+    let server = dir.server(&["--save", "3600 100000"]);
     let mut client = server.client();
     client.cmd(&["SET", "k", "v"]);
-    std::fs::create_dir(folder.join("dump.rdb")).unwrap();
+    std::fs::create_dir(dir.join("dump.rdb")).unwrap();
     client.cmd(&["BGSAVE"]);
     wait_until("the status is err", || info(&mut client, "rdb_last_bgsave_status") == "err");
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
-    std::fs::remove_dir(folder.join("dump.rdb")).unwrap();
+    std::fs::remove_dir(dir.join("dump.rdb")).unwrap();
     wait_until("the status is ok", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
@@ -338,10 +338,10 @@ fn writes_stop_while_snapshots_fail() {
 /// of an iteration.
 #[test]
 fn a_write_is_in_the_aof_before_its_reply() {
-    let folder = Folder::new("acknowledge");
+    let dir = TempDir::new("acknowledge");
     let options =
         ["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--io-threads", "1"];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     client.cmd(&["SET", "large", &"x".repeat(1400)]);
     // Half a megabyte of replies: the server writes the first ones while it is still at the
@@ -353,7 +353,7 @@ fn a_write_is_in_the_aof_before_its_reply() {
     let Value::Integer(acknowledged) = client.reply() else { panic!("a number") };
     assert_eq!(acknowledged, 1);
     server.kill();
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     let counter = server.client().cmd(&["GET", "counter"]);
     assert!(matches!(counter, Value::Bulk(_)), "what was acknowledged is there: {counter:?}");
 }

@@ -1,7 +1,7 @@
 //! `save-format`: the named server loads the complete file, or the save is refused.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 /// Values of every type and form that all servers know, with and without expiry, in two databases.
 pub(crate) fn fill(client: &mut Client) {
@@ -84,19 +84,19 @@ fn formats() -> [Format; 4] {
 #[test]
 fn each_format_is_loaded_by_its_server() {
     for Format { name: format, magic, programs } in formats() {
-        let folder = Folder::new(&format!("format-{format}"));
+        let dir = TempDir::new(&format!("format-{format}"));
         // `save-format` overrides `compat`.
-        let server = folder.server(&["--compat", "redis-8", "--save-format", format]);
+        let server = dir.server(&["--compat", "redis-8", "--save-format", format]);
         let mut client = server.client();
         fill(&mut client);
         let expected = digest(&mut client);
         assert_eq!(client.shown("SAVE"), "OK", "{format}");
         stop(server);
-        let file = folder.join("dump.rdb");
+        let file = dir.join("dump.rdb");
         let bytes = std::fs::read(&file).unwrap();
         assert_eq!(&bytes[..9], magic, "{format}");
         for program in programs.iter().filter(|program| program.is_available()) {
-            let theirs = folder.run(program, &[]);
+            let theirs = dir.run(program, &[]);
             let mut client = theirs.client();
             assert_eq!(digest(&mut client), expected, "{} reads {format}", program.name());
             assert_eq!(client.integer("FCALL one 0"), 1, "{} reads {format}", program.name());
@@ -106,7 +106,7 @@ fn each_format_is_loaded_by_its_server() {
         }
         // Ochre loads the file too.
         std::fs::write(&file, bytes).unwrap();
-        let ours = folder.server(&[]);
+        let ours = dir.server(&[]);
         assert_eq!(digest(&mut ours.client()), expected, "we read {format}");
     }
 }
@@ -114,9 +114,9 @@ fn each_format_is_loaded_by_its_server() {
 /// A base of the append-only file in the format of another server, with what follows it.
 #[test]
 fn append_only_files_move_to_redis_7() {
-    let folder = Folder::new("format-aof");
+    let dir = TempDir::new("format-aof");
     let options = ["--appendonly", "yes", "--save-format", "redis-7.0"];
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     let mut client = server.client();
     fill(&mut client);
     client.cmd(&["BGREWRITEAOF"]);
@@ -124,19 +124,18 @@ fn append_only_files_move_to_redis_7() {
     client.cmd(&["SET", "late", "x"]);
     let expected = digest(&mut client);
     stop(server);
-    let theirs = folder.run(&Program::Redis7, &["--appendonly", "yes"]);
+    let theirs = dir.run(&Program::Redis7, &["--appendonly", "yes"]);
     assert_eq!(digest(&mut theirs.client()), expected);
 }
 
 #[test]
 fn a_save_fails_if_the_format_cannot_hold_the_data() {
-    let folder = Folder::new("format-refused");
-    let server =
-        folder.server(&["--save-format", "redis-7.2", "--hash-max-listpack-entries", "10"]);
+    let dir = TempDir::new("format-refused");
+    let server = dir.server(&["--save-format", "redis-7.2", "--hash-max-listpack-entries", "10"]);
     let mut client = server.client();
     client.cmd(&["SET", "plain", "x"]);
     assert_eq!(client.shown("SAVE"), "OK");
-    let file = folder.join("dump.rdb");
+    let file = dir.join("dump.rdb");
     let large: Vec<String> = (0..5000).map(|n| format!("field:{n}")).collect();
     let mut hset = vec!["HSET", "many"];
     for field in &large {
@@ -191,14 +190,14 @@ fn field_ttls_are_saved_in_the_formats_that_have_them() {
         if !program.is_available() {
             continue;
         }
-        let folder = Folder::new(&format!("format-fields-{format}"));
-        let server = folder.server(&["--save-format", format]);
+        let dir = TempDir::new(&format!("format-fields-{format}"));
+        let server = dir.server(&["--save-format", format]);
         let mut client = server.client();
         client.cmd(&["HSET", "h", "f", "v", "g", "w"]);
         client.cmd(&["HPEXPIREAT", "h", "4000000000123", "FIELDS", "1", "f"]);
         assert_eq!(client.shown("SAVE"), "OK");
         stop(server);
-        let theirs = folder.run(&program, &[]);
+        let theirs = dir.run(&program, &[]);
         let mut client = theirs.client();
         assert_eq!(client.integer("HLEN h"), 2);
         let times = client.cmd(&["HPEXPIRETIME", "h", "FIELDS", "2", "f", "g"]);
@@ -213,8 +212,8 @@ fn field_ttls_are_saved_in_the_formats_that_have_them() {
 /// Replicas receive a format they can load, regardless of `save-format`.
 #[test]
 fn save_format_does_not_affect_replicas() {
-    let folder = Folder::new("format-replica");
-    let primary = folder.server(&["--save-format", "redis-7.0"]);
+    let dir = TempDir::new("format-replica");
+    let primary = dir.server(&["--save-format", "redis-7.0"]);
     let mut client = primary.client();
     client.cmd(&["HSET", "h", "f", "v"]);
     client.cmd(&["HPEXPIREAT", "h", "4000000000123", "FIELDS", "1", "f"]);

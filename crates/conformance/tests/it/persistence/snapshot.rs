@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value, push_command};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, push_command};
 
 /// Elements of each collection.
 const SIZE: usize = 200_000;
@@ -159,8 +159,8 @@ fn wait_until_saved(client: &mut Client) {
 
 #[test]
 fn large_collections_are_saved_as_they_were_when_the_snapshot_began() {
-    let folder = Folder::new("large-collections");
-    let server = folder.run(&Program::Ochre, &["--compat", "redis-7.0", "--io-threads", "2"]);
+    let dir = TempDir::new("large-collections");
+    let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0", "--io-threads", "2"]);
     let mut client = server.client();
     fill(&mut client, "", SIZE);
     with_writers(&server, || {
@@ -170,15 +170,15 @@ fn large_collections_are_saved_as_they_were_when_the_snapshot_began() {
     });
     assert_consistent(&mut client);
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let theirs = folder.run(&Program::Redis7, &[]);
+    let theirs = dir.run(&Program::Redis7, &[]);
     assert_consistent(&mut theirs.client());
 }
 
 /// Keys that are deleted, moved, emptied or replaced just after the cut are intact in the file.
 #[test]
 fn data_deleted_just_after_a_snapshot_begins_is_still_saved() {
-    let folder = Folder::new("behind-the-cut");
-    let server = folder.run(&Program::Ochre, &["--compat", "redis-7.0"]);
+    let dir = TempDir::new("behind-the-cut");
+    let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = server.client();
     let size = 20_000;
     let types = ["hash", "zset", "set", "list", "stream"];
@@ -235,21 +235,21 @@ fn data_deleted_just_after_a_snapshot_begins_is_still_saved() {
     wait_until_saved(&mut client);
     // Immediately take a second snapshot of the current data.
     let Value::Status(later) = digest_of(&mut client) else { panic!("a digest") };
-    let first = std::fs::read(folder.join("dump.rdb")).unwrap();
+    let first = std::fs::read(dir.join("dump.rdb")).unwrap();
     assert_eq!(client.cmd(&["DEBUG", "RELOAD"]), Value::Status(b"OK".to_vec()));
     assert_eq!(digest_of(&mut client), Value::Status(later));
     client.send(&["SHUTDOWN", "NOSAVE"]);
     drop(server);
-    std::fs::write(folder.join("dump.rdb"), first).unwrap();
-    let theirs = folder.run(&Program::Redis7, &[]);
+    std::fs::write(dir.join("dump.rdb"), first).unwrap();
+    let theirs = dir.run(&Program::Redis7, &[]);
     assert_eq!(digest_of(&mut theirs.client()), Value::Status(digest));
 }
 
 /// A cancelled snapshot does not affect the next one.
 #[test]
 fn cancelled_snapshots_leave_nothing_behind() {
-    let folder = Folder::new("cancelled");
-    let server = folder.run(&Program::Ochre, &["--compat", "redis-7.0"]);
+    let dir = TempDir::new("cancelled");
+    let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = server.client();
     fill(&mut client, "", SIZE);
     for _ in 0..3 {
@@ -270,7 +270,7 @@ fn cancelled_snapshots_leave_nothing_behind() {
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     let digest = digest_of(&mut client);
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let theirs = folder.run(&Program::Redis7, &[]);
+    let theirs = dir.run(&Program::Redis7, &[]);
     assert_eq!(digest_of(&mut theirs.client()), digest);
     assert_consistent(&mut theirs.client());
 }
@@ -278,9 +278,9 @@ fn cancelled_snapshots_leave_nothing_behind() {
 /// An AOF base taken under writes, plus its increments, holds every acknowledged write.
 #[test]
 fn a_rewrite_under_writes_gives_the_same_data() {
-    let folder = Folder::new("rewrite-large");
+    let dir = TempDir::new("rewrite-large");
     let options = ["--appendonly", "yes", "--appendfsync", "no"];
-    let mut server = folder.run(&Program::Ochre, &options);
+    let mut server = dir.run(&Program::Ochre, &options);
     let mut client = server.client();
     fill(&mut client, "", SIZE);
     with_writers(&server, || {
@@ -293,18 +293,18 @@ fn a_rewrite_under_writes_gives_the_same_data() {
     let digest = digest_of(&mut client);
     assert_consistent(&mut client);
     server.kill();
-    let server = folder.run(&Program::Ochre, &options);
+    let server = dir.run(&Program::Ochre, &options);
     assert_eq!(digest_of(&mut server.client()), digest);
 }
 
 /// A full synchronization under writes gives the replica the same data.
 #[test]
 fn a_replica_that_connects_during_writes_gets_the_same_data() {
-    let folders = [Folder::new("sync-primary"), Folder::new("sync-replica")];
-    let primary = folders[0].run(&Program::Ochre, &["--compat", "redis-7.0"]);
+    let dirs = [TempDir::new("sync-primary"), TempDir::new("sync-replica")];
+    let primary = dirs[0].run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = primary.client();
     fill(&mut client, "", SIZE);
-    let replica = folders[1].run(&Program::Redis7, &[]);
+    let replica = dirs[1].run(&Program::Redis7, &[]);
     let mut theirs = replica.client();
     with_writers(&primary, || {
         let port = primary.port().to_string();
@@ -326,7 +326,7 @@ fn a_replica_that_connects_during_writes_gets_the_same_data() {
 
 /// DEBUG DIGEST reads all data, which can outlast the usual wait on a busy machine.
 fn digest_of(client: &mut Client) -> Value {
-    client.patience(10 * ochre_testkit::raw::PATIENCE).cmd(&["DEBUG", "DIGEST"])
+    client.timeout(10 * ochre_testkit::raw::TIMEOUT).cmd(&["DEBUG", "DIGEST"])
 }
 
 #[test]

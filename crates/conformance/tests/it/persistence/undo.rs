@@ -1,7 +1,7 @@
 //! Undoing a mass deletion while the server runs: R4.6.
 
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::cluster::nodes::Cluster;
 use crate::replication::replica::{await_link, follow, ochre, same, write};
@@ -65,15 +65,15 @@ fn rewrite(client: &mut Client) {
 
 /// Waits until the AOF has the first deletion, which `everysec` may put off.
 fn await_files(client: &mut Client) -> String {
-    let folder = text_of(&first(client, "folder"));
-    wait_for("the files are held", || std::fs::metadata(format!("{folder}/about")).ok());
-    folder
+    let dir = text_of(&first(client, "directory"));
+    wait_for("the files are held", || std::fs::metadata(format!("{dir}/about")).ok());
+    dir
 }
 
 #[test]
 fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
-    let folder = Folder::new("undo-all");
-    let primary = folder.server(AOF);
+    let dir = TempDir::new("undo-all");
+    let primary = dir.server(AOF);
     let replica = ochre(&[]);
     let mut client = primary.client();
     let mut follower = replica.client();
@@ -99,13 +99,13 @@ fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
     same(&mut client, &mut [&mut follower]);
     run(&mut client, "WAITAOF 1 0 0");
     drop(primary);
-    assert_eq!(folder.server(AOF).client().line("DEBUG DIGEST"), digest);
+    assert_eq!(dir.server(AOF).client().line("DEBUG DIGEST"), digest);
 }
 
 #[test]
 fn later_writes_win_even_over_rewrites_and_a_restart() {
-    let folder = Folder::new("undo-later");
-    let mut server = folder.server(AOF);
+    let dir = TempDir::new("undo-later");
+    let mut server = dir.server(AOF);
     let mut client = server.client();
     run(
         &mut client,
@@ -116,7 +116,7 @@ fn later_writes_win_even_over_rewrites_and_a_restart() {
     run(&mut client, "SELECT 2;SET x new;RENAME x key:2;DEL key:2");
     client.send(&["SHUTDOWN"]);
     server.await_exit();
-    let server = folder.server(AOF);
+    let server = dir.server(AOF);
     let mut client = server.client();
     run(&mut client, "SELECT 2;RPUSH key:3 new;LPOP key:3");
     rewrite(&mut client);
@@ -217,7 +217,7 @@ fn files_kept_for_undo_can_start_another_server_and_expire_with_recovery_hold() 
     let mut client = server.client();
     run(&mut client, "SET a 1;FLUSHALL;SET b 2");
     let held = await_files(&mut client);
-    let elsewhere = Folder::new("undo-elsewhere");
+    let elsewhere = TempDir::new("undo-elsewhere");
     let copy = elsewhere.server(&["--recover-from", &held]);
     assert_eq!(copy.client().shown("KEYS *"), r#"["a"]"#);
     let id = first(&mut client, "id").integer().unwrap();
@@ -225,7 +225,7 @@ fn files_kept_for_undo_can_start_another_server_and_expire_with_recovery_hold() 
     wait_for("the files are gone", || std::fs::metadata(&held).err());
     assert!(client.shown(&format!("RECOVER START {id}")).contains("No files are held"));
     run(&mut client, "FLUSHDB");
-    let held = text_of(&field(&client.line("RECOVER LIST").items().unwrap()[0], "folder"));
+    let held = text_of(&field(&client.line("RECOVER LIST").items().unwrap()[0], "directory"));
     wait_for("the files are held", || std::fs::metadata(&held).ok());
     run(&mut client, "CONFIG SET recovery-hold 1");
     wait_for("the hold has ended", || std::fs::metadata(&held).err());

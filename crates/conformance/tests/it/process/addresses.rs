@@ -10,7 +10,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
-use super::launch::{Process, folder, ochre, value_of};
+use super::launch::{Process, dir, ochre, value_of};
 use crate::redis7_pair;
 
 #[test]
@@ -81,16 +81,16 @@ fn wait_connect(host: &str, port: u16) -> std::net::TcpStream {
 
 #[test]
 fn the_server_can_listen_on_a_unix_socket_alone() {
-    let folder = folder();
-    let path = folder.join("only.sock");
+    let dir = dir();
+    let path = dir.join("only.sock");
     // An existing regular file is replaced, as in Redis and Valkey.
     fs::write(&path, "left by nobody").unwrap();
     let args = ["--port", "0", "--unixsocket", "only.sock", "--unixsocketperm", "740"];
     // A socket that a killed server left is replaced.
     for attempt in 0..2 {
         let mut process = Process {
-            child: ochre(&folder, &args).stdout(Stdio::null()).spawn().unwrap(),
-            folder: folder.join("none"),
+            child: ochre(&dir, &args).stdout(Stdio::null()).spawn().unwrap(),
+            dir: dir.join("none"),
         };
         wait_until("the socket is there", || {
             std::os::unix::net::UnixStream::connect(&path).is_ok()
@@ -106,7 +106,7 @@ fn the_server_can_listen_on_a_unix_socket_alone() {
             assert!(!path.exists());
         }
     }
-    drop(fs::remove_dir_all(folder));
+    drop(fs::remove_dir_all(dir));
 }
 
 /// A non-loopback address of this machine.

@@ -248,13 +248,13 @@ fn values_are_parsed_as_in_redis() {
 
 /// Writes a file into a new server's directory and starts Ochre on it.
 fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
-    let folder = std::env::temp_dir().join(format!("ochre-conf-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let dir = std::env::temp_dir().join(format!("ochre-conf-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
     let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
-    let file = folder.join(format!("{stamp}.conf"));
+    let file = dir.join(format!("{stamp}.conf"));
     std::fs::write(&file, text).unwrap();
     // The file is the first argument, before the options that every test server gets.
-    let launcher = folder.join(format!("{stamp}.sh"));
+    let launcher = dir.join(format!("{stamp}.sh"));
     let binary = Program::Ochre.find().expect("ochre-server is built");
     write_script(&launcher, &format!("exec {} {} \"$@\"", binary.display(), file.display()));
     (Server::start(&Program::At(launcher), options), file)
@@ -388,8 +388,8 @@ fn immutable_and_failing_directives_reply_as_in_redis() {
         CONFIG SET daemonize no
         CONFIG SET syslog-enabled no
         CONFIG SET databases 3
-        CONFIG SET dir /no/such/folder
-        CONFIG SET timeout 12 dir /no/such/folder
+        CONFIG SET dir /no/such/directory
+        CONFIG SET timeout 12 dir /no/such/directory
         CONFIG GET timeout
         CONFIG SET dir /tmp
         CONFIG GET dir

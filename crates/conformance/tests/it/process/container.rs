@@ -1,6 +1,6 @@
 //! The server within a container's limits. `packaging/check` tests the image itself.
 
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 #[test]
 fn a_maxmemory_that_does_not_fit_is_logged() {
@@ -14,14 +14,14 @@ fn a_maxmemory_that_does_not_fit_is_logged() {
 
 #[test]
 fn the_initial_configuration_is_used_once() {
-    let folder = Folder::new("initial");
-    let template = folder.join("template");
-    let file = folder.join("ochre.conf");
+    let dir = TempDir::new("initial");
+    let template = dir.join("template");
+    let file = dir.join("ochre.conf");
     let variable = format!("OCHRE_INITIAL_CONFIG={}", template.display());
     for hz in [21, 22] {
         std::fs::write(&template, format!("hz {hz}\n")).unwrap();
         let prefix = ["env", "OCHRE_PROTECTED_MODE=no", &variable];
-        let server = folder.run_behind(&prefix, &Program::Ochre, &[file.to_str().unwrap()]);
+        let server = dir.run_behind(&prefix, &Program::Ochre, &[file.to_str().unwrap()]);
         assert_eq!(server.client().shown("CONFIG GET hz"), r#"["hz", "21"]"#);
         assert_eq!(
             server.client().shown("CONFIG GET protected-mode"),

@@ -11,19 +11,19 @@ use ochre_testkit::{Client, Program};
 /// An Ochre started with exactly these arguments, in a directory of its own.
 pub(super) struct Process {
     pub(super) child: Child,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
 }
 
 impl Process {
-    pub(super) fn spawn(folder: PathBuf, command: &mut Command) -> Process {
-        let log = fs::File::create(folder.join("out")).unwrap();
+    pub(super) fn spawn(dir: PathBuf, command: &mut Command) -> Process {
+        let log = fs::File::create(dir.join("out")).unwrap();
         let errors = log.try_clone().unwrap();
         let child = command.stdout(log).stderr(errors).spawn().unwrap();
-        Process { child, folder }
+        Process { child, dir }
     }
 
     pub(super) fn out(&self) -> String {
-        fs::read_to_string(self.folder.join("out")).unwrap_or_default()
+        fs::read_to_string(self.dir.join("out")).unwrap_or_default()
     }
 
     pub(super) fn exit_code(&mut self) -> Option<i32> {
@@ -39,11 +39,11 @@ impl Drop for Process {
         if std::thread::panicking() {
             eprintln!("---- output ----\n{}", self.out());
         }
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-pub(super) fn folder() -> PathBuf {
+pub(super) fn dir() -> PathBuf {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let path = std::env::temp_dir().join(format!("ochre-process-{}-{count}", std::process::id()));
@@ -51,9 +51,9 @@ pub(super) fn folder() -> PathBuf {
     path
 }
 
-pub(super) fn ochre(folder: &Path, args: &[&str]) -> Command {
+pub(super) fn ochre(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(Program::Ochre.find().expect("ochre-server is built"));
-    command.args(args).current_dir(folder).stdin(Stdio::null());
+    command.args(args).current_dir(dir).stdin(Stdio::null());
     command
 }
 

@@ -7,7 +7,7 @@ use ochre_testkit::Server;
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::skip::skip;
 
-use super::launch::{folder, ochre, signal, text};
+use super::launch::{dir, ochre, signal, text};
 use crate::support::debug_server;
 
 /// Tools that start a server search its log for the process id.
@@ -79,8 +79,8 @@ fn the_log_file_may_be_rotated_and_its_form_changed() {
 /// Log timestamps use the time zone in `TZ`.
 #[test]
 fn timestamps_are_in_local_time() {
-    let folder = folder();
-    let mut command = ochre(&folder, &["--port", "0", "--log-timestamp-format", "iso8601"]);
+    let dir = dir();
+    let mut command = ochre(&dir, &["--port", "0", "--log-timestamp-format", "iso8601"]);
     let output = command.env("TZ", "Asia/Kolkata").output().unwrap();
     if !Path::new("/usr/share/zoneinfo/Asia/Kolkata").exists() {
         skip("this machine has no database of time zones");
@@ -89,5 +89,5 @@ fn timestamps_are_in_local_time() {
     let first = text(&output);
     let stamp = first.split(' ').nth(1).unwrap();
     assert!(stamp.ends_with("+05:30"), "{stamp}");
-    drop(fs::remove_dir_all(folder));
+    drop(fs::remove_dir_all(dir));
 }

@@ -4,7 +4,7 @@
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::support::resident_peak;
 
@@ -123,8 +123,8 @@ fn a_large_script_reaches_the_aof_and_a_replica() {
     const OPTIONS: &[&str] =
         &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0", "--save", ""];
     const SCRIPT: &str = "for i = 1, 7000 do redis.call('SET', i, ARGV[1]:rep(1e4)) end return 1";
-    let folder = Folder::new("large-script");
-    let mut server = folder.run_behind(LIMITED, &Program::Ochre, OPTIONS);
+    let dir = TempDir::new("large-script");
+    let mut server = dir.run_behind(LIMITED, &Program::Ochre, OPTIONS);
     let client = &mut server.client();
     client.line("CONFIG SET repl-diskless-sync-delay 0");
     let replica = container(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
@@ -137,7 +137,7 @@ fn a_large_script_reaches_the_aof_and_a_replica() {
     assert_peak_below(&server, LIMIT);
     server.kill();
 
-    for server in [replica, folder.run_behind(LIMITED, &Program::Ochre, OPTIONS)] {
+    for server in [replica, dir.run_behind(LIMITED, &Program::Ochre, OPTIONS)] {
         let client = &mut server.client();
         wait_until("the data is loaded", || client.info("persistence", "loading") == "0");
         assert_eq!(client.shown("GETRANGE 7000 -1 -1"), r#""b""#);

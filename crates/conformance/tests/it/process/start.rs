@@ -9,19 +9,19 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ochre_testkit::raw::{PATIENCE, wait_until};
+use ochre_testkit::raw::{TIMEOUT, wait_until};
 use ochre_testkit::{Client, Program, Server, free_port};
 
-use super::launch::{Process, await_client, folder, ochre, signal, text, value_of};
+use super::launch::{Process, await_client, dir, ochre, signal, text, value_of};
 
 #[test]
 fn file_standard_input_and_options_override_one_another() {
-    let folder = folder();
+    let dir = dir();
     let port = free_port();
-    fs::write(folder.join("a.conf"), "timeout 1\nmaxmemory 1mb\nhz 20\nbind 127.0.0.1\n").unwrap();
-    let mut command = ochre(&folder, &["a.conf", "--hz", "30", "-", "--port", &port.to_string()]);
+    fs::write(dir.join("a.conf"), "timeout 1\nmaxmemory 1mb\nhz 20\nbind 127.0.0.1\n").unwrap();
+    let mut command = ochre(&dir, &["a.conf", "--hz", "30", "-", "--port", &port.to_string()]);
     command.stdin(Stdio::piped());
-    let mut process = Process::spawn(folder, &mut command);
+    let mut process = Process::spawn(dir, &mut command);
     let mut stdin = process.child.stdin.take().unwrap();
     stdin.write_all(b"maxmemory 2mb\nhz 25\n").unwrap();
     drop(stdin);
@@ -30,11 +30,11 @@ fn file_standard_input_and_options_override_one_another() {
         assert_eq!(value_of(&mut client, name), value);
     }
     let file = client.info("server", "config_file");
-    assert_eq!(Path::new(&file), fs::canonicalize(&process.folder).unwrap().join("a.conf"));
+    assert_eq!(Path::new(&file), fs::canonicalize(&process.dir).unwrap().join("a.conf"));
     // The rewritten file includes settings that came from other sources.
     client.line("CONFIG SET timeout 3");
     assert_eq!(client.shown("CONFIG REWRITE"), "OK");
-    let written = fs::read_to_string(process.folder.join("a.conf")).unwrap();
+    let written = fs::read_to_string(process.dir.join("a.conf")).unwrap();
     let start = "timeout 3\nmaxmemory 2mb\nhz 30\nbind 127.0.0.1\n";
     assert!(written.starts_with(start), "{written}");
     assert!(written.contains(&format!("\nport {port}\n")), "{written}");
@@ -43,7 +43,7 @@ fn file_standard_input_and_options_override_one_another() {
 /// Configuration errors match Redis line by line, apart from the server's name.
 #[test]
 fn configuration_errors_match_redis() {
-    let folder = folder();
+    let dir = dir();
     let theirs = Program::Redis7.find().expect("redis-server is installed");
     for args in [
         &["--foo", "1"][..],
@@ -51,10 +51,10 @@ fn configuration_errors_match_redis() {
         &["--timeout", "-1"],
         &["--port", "1", "2"],
         &["--appendfsync", "sometimes"],
-        &["--logfile", "/no/such/folder/log"],
+        &["--logfile", "/no/such/directory/log"],
     ] {
-        let ours = text(&ochre(&folder, args).output().unwrap());
-        let run = Command::new(&theirs).args(args).current_dir(&folder).output().unwrap();
+        let ours = text(&ochre(&dir, args).output().unwrap());
+        let run = Command::new(&theirs).args(args).current_dir(&dir).output().unwrap();
         // Redis starts with a line number in a synthesized file; the rest must match.
         let rest = |all: &str| -> Vec<String> {
             let lines = all.lines().skip_while(|line| !line.contains("FATAL CONFIG FILE ERROR"));
@@ -63,14 +63,14 @@ fn configuration_errors_match_redis() {
         };
         assert!(ours.contains("\n*** FATAL CONFIG FILE ERROR (Ochre "), "{args:?}: {ours}");
         assert_eq!(rest(&ours), rest(&text(&run)), "{args:?}");
-        assert_eq!(ochre(&folder, args).status().unwrap().code(), Some(1));
+        assert_eq!(ochre(&dir, args).status().unwrap().code(), Some(1));
     }
-    drop(fs::remove_dir_all(folder));
+    drop(fs::remove_dir_all(dir));
 }
 
 #[test]
 fn a_failed_start_gives_its_reason_and_exit_code_1() {
-    let folder = folder();
+    let dir = dir();
     let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     for (args, expected) in [
@@ -86,23 +86,23 @@ fn a_failed_start_gives_its_reason_and_exit_code_1() {
         (&["none.conf"], "can't open config file"),
         (&["--tls-port", "1"], "TLS"),
     ] {
-        let output = ochre(&folder, args).output().unwrap();
+        let output = ochre(&dir, args).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         assert!(text(&output).contains(expected), "{args:?}: {}", text(&output));
     }
     for (args, expected) in
         [(["--version"], "Ochre server v=8.8.0 "), (["--help"], "ochre-server: ")]
     {
-        let output = ochre(&folder, &args).output().unwrap();
+        let output = ochre(&dir, &args).output().unwrap();
         assert_eq!(output.status.code(), Some(0));
         assert!(String::from_utf8_lossy(&output.stdout).starts_with(expected));
     }
-    drop(fs::remove_dir_all(folder));
+    drop(fs::remove_dir_all(dir));
 }
 
 #[test]
 fn a_daemon_writes_its_pid_file() {
-    let folder = folder();
+    let dir = dir();
     let port = free_port();
     let args = [
         "--port",
@@ -121,7 +121,7 @@ fn a_daemon_writes_its_pid_file() {
         ".",
     ];
     // The parent ends at once, with the child's streams closed.
-    let output = ochre(&folder, &args).output().unwrap();
+    let output = ochre(&dir, &args).output().unwrap();
     assert_eq!((output.status.code(), text(&output).as_str()), (Some(0), ""));
     // The port is open by then.
     let mut client = Client::connect(port);
@@ -130,8 +130,8 @@ fn a_daemon_writes_its_pid_file() {
     // A second start by mistake fails, and leaves the first one's file alone.
     let port = port.to_string();
     let again = ["--port", &port, "--bind", "127.0.0.1", "--pidfile", "run.pid"];
-    assert_eq!(ochre(&folder, &again).output().unwrap().status.code(), Some(1));
-    let pid = fs::read_to_string(folder.join("run.pid")).unwrap();
+    assert_eq!(ochre(&dir, &again).output().unwrap().status.code(), Some(1));
+    let pid = fs::read_to_string(dir.join("run.pid")).unwrap();
     assert_eq!(pid.trim(), process_id);
     let status = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap();
     let fields: Vec<&str> = status.rsplit(')').next().unwrap().split_whitespace().collect();
@@ -140,12 +140,12 @@ fn a_daemon_writes_its_pid_file() {
     assert_eq!(fields[4], "0");
     client.send(&["SHUTDOWN"]);
     assert_eq!(client.until_closed(), b"");
-    wait_until("the pid file is gone", || !folder.join("run.pid").exists());
+    wait_until("the pid file is gone", || !dir.join("run.pid").exists());
     wait_until("the log ends", || {
-        let log = fs::read_to_string(folder.join("log")).unwrap();
+        let log = fs::read_to_string(dir.join("log")).unwrap();
         log.contains("Removing the pid file.") && log.contains("ready to exit, bye bye...")
     });
-    drop(fs::remove_dir_all(folder));
+    drop(fs::remove_dir_all(dir));
 }
 
 #[test]
@@ -161,14 +161,14 @@ fn a_pid_file_is_written_in_the_foreground_too() {
 
 #[test]
 fn systemd_is_notified_of_start_and_stop() {
-    let folder = folder();
-    let socket = UnixDatagram::bind(folder.join("notify")).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let dir = dir();
+    let socket = UnixDatagram::bind(dir.join("notify")).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let port = free_port();
     let args = ["--port", &port.to_string(), "--supervised", "auto", "--daemonize", "yes"];
-    let mut command = ochre(&folder, &args);
-    command.env("NOTIFY_SOCKET", folder.join("notify"));
-    let mut process = Process::spawn(folder, &mut command);
+    let mut command = ochre(&dir, &args);
+    command.env("NOTIFY_SOCKET", dir.join("notify"));
+    let mut process = Process::spawn(dir, &mut command);
     let received = || {
         let mut buf = [0; 200];
         let bytes = socket.recv(&mut buf).unwrap();

@@ -32,7 +32,7 @@ fn a_second_interrupt_ends_the_process_at_once() {
     client.send(&["DEBUG", "SLEEP", "60"]);
     wait_until("the loop sleeps", || {
         let mut probe = server.client();
-        probe.patience(std::time::Duration::from_millis(100));
+        probe.timeout(std::time::Duration::from_millis(100));
         probe.try_cmd(&["PING"]).is_err()
     });
     signal(server.pid(), "HUP");

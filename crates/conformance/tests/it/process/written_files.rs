@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::{Client, Folder, Program, Server, free_port, line};
+use ochre_testkit::{Client, Program, Server, TempDir, free_port, line};
 
 use crate::cluster::nodes::Node;
 use crate::sentinel::watch::{Kind, Watcher};
@@ -59,15 +59,15 @@ impl Generator {
     }
 }
 
-/// Starts a server on the file `ochre.conf` of a folder.
-fn start(folder: &Folder, options: &[&str]) -> Server {
-    folder.server(&[&[folder.join("ochre.conf").to_str().unwrap()], options].concat())
+/// Starts a server on the file `ochre.conf` of a directory.
+fn start(dir: &TempDir, options: &[&str]) -> Server {
+    dir.server(&[&[dir.join("ochre.conf").to_str().unwrap()], options].concat())
 }
 
-fn folder_with(configuration: &str) -> Folder {
-    let folder = Folder::new("written");
-    fs::write(folder.join("ochre.conf"), format!("bind 127.0.0.1\n{configuration}\n")).unwrap();
-    folder
+fn dir_with(configuration: &str) -> TempDir {
+    let dir = TempDir::new("written");
+    fs::write(dir.join("ochre.conf"), format!("bind 127.0.0.1\n{configuration}\n")).unwrap();
+    dir
 }
 
 /// The directives and their values, without those that open ports or could lock the test out.
@@ -85,8 +85,8 @@ fn a_rewritten_configuration_loads_with_the_same_values() {
     let mut generator = Generator::new();
 
     for _ in 0..ROUNDS {
-        let folder = folder_with("");
-        let server = start(&folder, &[]);
+        let dir = dir_with("");
+        let server = start(&dir, &[]);
         let mut client = server.client();
         for name in directives(&mut client).keys().filter(|name| *name != "bind") {
             for _ in 0..4 {
@@ -100,21 +100,21 @@ fn a_rewritten_configuration_loads_with_the_same_values() {
         let before = directives(&mut client);
         drop(server);
 
-        for (name, value) in directives(&mut start(&folder, &[]).client()) {
+        for (name, value) in directives(&mut start(&dir, &[]).client()) {
             assert_eq!(value, before[&name], "{name}");
         }
     }
 }
 
 /// Changes random users, stores them with the command `save`, and restarts.
-fn users_survive(folder: &Folder, save: &str) {
+fn users_survive(dir: &TempDir, save: &str) {
     const RULES: &str = "on;off;nopass;>??;reset;resetkeys;allkeys;~?;~??;%R~?;%W~?;%R~*;%W~*;%RW~*;\
         &??;allchannels;resetchannels;+@all;-@write;+get;-config|set;+select|??;+json.??;-ft.?;\
         +debug|?;db=$;db=$,$;resetdbs;(~?? +get);(%RW~* ~? );(&? +select|?? );();clearselectors;???";
 
     let rules = Vec::from_iter(RULES.split(';'));
     let mut generator = Generator::new();
-    let mut server = start(folder, &[]);
+    let mut server = start(dir, &[]);
 
     for _ in 0..ROUNDS {
         let mut client = server.client();
@@ -126,41 +126,41 @@ fn users_survive(folder: &Folder, save: &str) {
         let before = strings_of(&client.line("ACL LIST"));
         drop(server);
 
-        server = start(folder, &[]);
+        server = start(dir, &[]);
         assert_eq!(strings_of(&server.client().line("ACL LIST")), before);
     }
 }
 
 #[test]
 fn a_saved_acl_file_loads_with_the_same_users() {
-    let folder = folder_with("aclfile users.acl");
-    fs::write(folder.join("users.acl"), "").unwrap();
-    users_survive(&folder, "ACL SAVE");
+    let dir = dir_with("aclfile users.acl");
+    fs::write(dir.join("users.acl"), "").unwrap();
+    users_survive(&dir, "ACL SAVE");
 }
 
 #[test]
 fn a_rewritten_configuration_loads_with_the_same_users() {
-    users_survive(&folder_with(""), "CONFIG REWRITE");
+    users_survive(&dir_with(""), "CONFIG REWRITE");
 }
 
 #[test]
 fn the_last_deleted_user_leaves_the_configuration() {
-    let folder = folder_with("user eve on nopass");
-    let server = start(&folder, &[]);
+    let dir = dir_with("user eve on nopass");
+    let server = start(&dir, &[]);
     assert_eq!(server.client().integer("ACL DELUSER eve"), 1);
     assert_eq!(server.client().shown("CONFIG REWRITE"), "OK");
     drop(server);
 
-    assert_eq!(start(&folder, &[]).client().shown("ACL USERS"), r#"["default"]"#);
+    assert_eq!(start(&dir, &[]).client().shown("ACL USERS"), r#"["default"]"#);
 }
 
 #[test]
 fn users_of_an_included_file_and_of_an_option_survive_a_rewrite() {
-    let included = folder_with("user ann on nopass");
-    let folder = folder_with(&format!("include {}", included.join("ochre.conf").display()));
+    let included = dir_with("user ann on nopass");
+    let dir = dir_with(&format!("include {}", included.join("ochre.conf").display()));
 
     for password in ["old", "new"] {
-        let server = start(&folder, &["--user", "bob", "on", &format!(">{password}")]);
+        let server = start(&dir, &["--user", "bob", "on", &format!(">{password}")]);
         assert_eq!(server.client().shown("AUTH ann any"), "OK");
         assert_eq!(server.client().shown(&format!("AUTH bob {password}")), "OK");
         assert_eq!(server.client().shown("CONFIG REWRITE"), "OK");
@@ -169,8 +169,8 @@ fn users_of_an_included_file_and_of_an_option_survive_a_rewrite() {
 
 #[test]
 fn a_file_that_is_too_large_to_load_is_not_written() {
-    let folder = folder_with("");
-    let server = start(&folder, &[]);
+    let dir = dir_with("");
+    let server = start(&dir, &[]);
     let mut client = server.client();
 
     // Each line break takes two bytes in the file.
@@ -221,7 +221,7 @@ fn the_file_of_a_sentinel_loads_with_the_same_state() {
 
 #[test]
 fn a_sentinel_restarts_with_an_included_primary_and_an_unresolved_name() {
-    let included = folder_with("sentinel monitor n 127.0.0.1 1 9\nsentinel rename-command n A b");
+    let included = dir_with("sentinel monitor n 127.0.0.1 1 9\nsentinel rename-command n A b");
     let include = format!("include {}", included.join("ochre.conf").display());
     let lines = [&include, "sentinel resolve-hostnames yes", "sentinel known-replica m a..b 1"];
     let mut watcher = Watcher::new(Kind::Ochre, 1, 9, &lines);

@@ -387,15 +387,15 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
     let primary = primary("0", &[]);
     primary.client().cmd(&["SET", "k", "v"]);
     for mode in ["disabled", "on-empty-db"] {
-        let folder = ochre_testkit::Folder::new("first-sync");
+        let dir = ochre_testkit::TempDir::new("first-sync");
         let options = ["--save", "3600 100000", "--repl-diskless-load", mode];
-        let mut server = folder.server(&options);
+        let mut server = dir.server(&options);
         let mut theirs = server.client();
         follow(&mut theirs, &primary);
         await_link(&mut theirs);
-        wait_until("it is on disk", || folder.join("dump.rdb").exists());
+        wait_until("it is on disk", || dir.join("dump.rdb").exists());
         server.kill();
-        let server = folder.server(&options);
+        let server = dir.server(&options);
         assert_eq!(server.client().shown("GET k"), "\"v\"", "{mode}");
     }
 }

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Folder, Server};
+use ochre_testkit::{Server, TempDir};
 
 /// Bytes of a snapshot that are sent before the connection stalls.
 const SENT_BYTES: usize = 1 << 20;
@@ -61,8 +61,8 @@ fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Re
     }
 }
 
-fn received(folder: &Folder) -> usize {
-    let names = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
+fn received(dir: &TempDir) -> usize {
+    let names = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
     names.filter(|name| name.to_string_lossy().starts_with("temp-received")).count()
 }
 
@@ -74,29 +74,29 @@ fn follow(server: &Server, port: u16) {
 
 #[test]
 fn an_absurd_size_is_refused_at_once() {
-    let folder = Folder::new("absurd");
-    let server = folder.server(&[]);
+    let dir = TempDir::new("absurd");
+    let server = dir.server(&[]);
     follow(&server, start("9999999999999999", LONG_STRING));
     wait_until("it is refused", || {
         let log = server.log();
         log.contains("does not fit on the disk") && log.contains("have to stay free")
     });
-    wait_until("nothing is left", || received(&folder) == 0);
+    wait_until("nothing is left", || received(&dir) == 0);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
 }
 
 /// The process is killed while a stream arrives: the next start removes what it had received.
 #[test]
 fn a_partly_received_snapshot_is_removed_at_the_next_start() {
-    let folder = Folder::new("endless");
-    let mut server = folder.server(&[]);
+    let dir = TempDir::new("endless");
+    let mut server = dir.server(&[]);
     follow(&server, start(STREAM, LONG_STRING));
-    wait_until("some has arrived", || received(&folder) == 1);
+    wait_until("some has arrived", || received(&dir) == 1);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     server.kill();
-    assert_eq!(received(&folder), 1);
-    let server = folder.server(&[]);
-    assert_eq!(received(&folder), 0);
+    assert_eq!(received(&dir), 1);
+    let server = dir.server(&[]);
+    assert_eq!(received(&dir), 0);
     assert!(server.log().contains("from an incomplete transfer"), "{}", server.log());
 }
 

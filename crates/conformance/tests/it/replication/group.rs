@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, free_port};
 
 use super::replica::{await_link, follow};
 use crate::cluster::atomic::{begin, field, migrate, newest};
@@ -18,26 +18,26 @@ const ALWAYS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 /// A server that keeps its port and its directory across restarts.
 struct Node {
-    folder: Folder,
+    dir: TempDir,
     options: Vec<String>,
     server: Server,
 }
 
 impl Node {
     fn start(more: &[&str]) -> Self {
-        let folder = Folder::new("group");
+        let dir = TempDir::new("group");
         let port = free_port().to_string();
         let common =
             ["--port", &port, "--repl-diskless-sync-delay", "0", "--min-sync-replicas", "1"];
         let options = [&common[..], &NO_PASSWORD, more].concat();
-        let server = folder.run(&Program::Ochre, &options);
-        Self { folder, options: options.into_iter().map(String::from).collect(), server }
+        let server = dir.run(&Program::Ochre, &options);
+        Self { dir, options: options.into_iter().map(String::from).collect(), server }
     }
 
     fn restart(&mut self) {
         self.server.kill();
         let options = Vec::from_iter(self.options.iter().map(String::as_str));
-        self.server = self.folder.run(&Program::Ochre, &options);
+        self.server = self.dir.run(&Program::Ochre, &options);
     }
 
     fn shown(&self, command: &str) -> String {
@@ -439,7 +439,7 @@ fn a_server_that_is_started_on_a_backup_starts_no_election() {
     let mut nodes = group(&[]);
     nodes[0].ok("SAVE");
     let mut clone = Node::start(&[]);
-    std::fs::copy(nodes[0].folder.join("dump.rdb"), clone.folder.join("dump.rdb")).unwrap();
+    std::fs::copy(nodes[0].dir.join("dump.rdb"), clone.dir.join("dump.rdb")).unwrap();
     clone.restart();
     nodes[0].server.kill();
     eventually("it refuses", || clone.shown("FLUSHALL").contains("NOSYNCREPLICAS"));

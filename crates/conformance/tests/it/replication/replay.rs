@@ -17,7 +17,7 @@ use ochre_testkit::generator::dataset::Dataset;
 use ochre_testkit::generator::table::Row;
 use ochre_testkit::generator::{self, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Server, Value, time};
+use ochre_testkit::{Client, Server, TempDir, Value, time};
 
 use super::replica::{await_link, follow, ochre};
 use crate::{PrintSeed, seed};
@@ -121,9 +121,9 @@ impl Deployment {
         self.run("SAVE");
 
         for (file, is_aof) in [("appendonlydir", "yes"), ("dump.rdb", "no")] {
-            let folder = Folder::new("replay");
-            copy(&self.primary.dir().join(file), &folder.join(file));
-            let server = folder.server(&["--appendonly", is_aof, "--enable-debug-command", "yes"]);
+            let dir = TempDir::new("replay");
+            copy(&self.primary.dir().join(file), &dir.join(file));
+            let server = dir.server(&["--appendonly", is_aof, "--enable-debug-command", "yes"]);
             assert_same(file, &data, &Dataset::read(&mut server.client()), generator);
         }
     }

@@ -4,7 +4,7 @@
 
 use ochre_conformance::commands::Commands;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, Value};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, Value};
 
 use crate::support::debug_server;
 use crate::{PrintSeed, seed};
@@ -274,8 +274,8 @@ fn redis_relays_the_stream_between_two_ochre_servers() {
 }
 
 /// A server in a directory that outlives it.
-fn in_folder(folder: &Folder, options: &[&str]) -> Server {
-    folder.server(&[&["--repl-diskless-sync-delay", "0"], options].concat())
+fn in_dir(dir: &TempDir, options: &[&str]) -> Server {
+    dir.server(&[&["--repl-diskless-sync-delay", "0"], options].concat())
 }
 
 fn shut_down(mut server: Server) {
@@ -288,13 +288,13 @@ fn a_restart_needs_no_snapshot() {
     simulate!();
     let seed = seed();
     let _print = PrintSeed(seed);
-    let mine = Folder::new("replica-restart");
-    let theirs = Folder::new("primary-restart");
-    let primary = in_folder(&theirs, &[]);
+    let mine = TempDir::new("replica-restart");
+    let theirs = TempDir::new("primary-restart");
+    let primary = in_dir(&theirs, &[]);
     let port = primary.port().to_string();
     let mut a = primary.client();
     write(&mut a, seed, 300);
-    let replica = in_folder(&mine, &["--replicaof", "127.0.0.1", &port]);
+    let replica = in_dir(&mine, &["--replicaof", "127.0.0.1", &port]);
     let mut b = replica.client();
     a.cmd(&["SELECT", "1"]);
     a.cmd(&["INCR", "n"]);
@@ -302,7 +302,7 @@ fn a_restart_needs_no_snapshot() {
     shut_down(replica);
     // A restarting replica must not expire keys itself.
     a.cmd(&["INCR", "n"]);
-    let replica = in_folder(&mine, &["--replicaof", "127.0.0.1", &port]);
+    let replica = in_dir(&mine, &["--replicaof", "127.0.0.1", &port]);
     let mut b = replica.client();
     write(&mut a, seed ^ 1, 100);
     same(&mut a, &mut [&mut b]);
@@ -316,7 +316,7 @@ fn a_restart_needs_no_snapshot() {
     same(&mut a, &mut [&mut b]);
     shut_down(primary);
     wait_until("the link is down", || !is_linked(&mut b));
-    let primary = in_folder(&theirs, &[]);
+    let primary = in_dir(&theirs, &[]);
     let mut a = primary.client();
     a.cmd(&["INCR", "n"]);
     follow(&mut b, &primary);
@@ -329,11 +329,11 @@ fn a_restart_needs_no_snapshot() {
 fn the_append_only_file_of_a_replica_has_its_data() {
     let seed = seed();
     let _print = PrintSeed(seed);
-    let folder = Folder::new("replica-aof");
+    let dir = TempDir::new("replica-aof");
     let primary = debug(&Program::Redis7, &[]);
     let mut a = primary.client();
     write(&mut a, seed, 200);
-    let mut replica = in_folder(&folder, &["--appendonly", "yes", "--appendfsync", "always"]);
+    let mut replica = in_dir(&dir, &["--appendonly", "yes", "--appendfsync", "always"]);
     let mut b = replica.client();
     follow(&mut b, &primary);
     await_link(&mut b);
@@ -345,7 +345,7 @@ fn the_append_only_file_of_a_replica_has_its_data() {
     write(&mut a, seed ^ 1, 200);
     same(&mut a, &mut [&mut b]);
     replica.kill();
-    let replica = in_folder(&folder, &["--appendonly", "yes"]);
+    let replica = in_dir(&dir, &["--appendonly", "yes"]);
     let mut b = replica.client();
     // The primary got no writes meanwhile, but keys may still expire on both servers.
     wait_until("the data is what it was", || {

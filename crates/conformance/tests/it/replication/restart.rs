@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, free_port};
 
 use super::replica::{await_link, follow, ochre, same, stat};
 use crate::cluster::nodes::Cluster;
@@ -15,7 +15,7 @@ const FAST: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--save", ""];
 
 /// A primary that keeps its port and its directory across restarts.
 struct Primary {
-    folder: Folder,
+    dir: TempDir,
     program: Program,
     options: Vec<String>,
     server: Server,
@@ -23,17 +23,17 @@ struct Primary {
 
 impl Primary {
     fn start(program: Program, more: &[&str]) -> Self {
-        let folder = Folder::new("restart");
+        let dir = TempDir::new("restart");
         let port = free_port().to_string();
         let options = [&FAST[..], &NO_PASSWORD, &["--port", &port], more].concat();
-        let server = folder.run(&program, &options);
-        Self { folder, program, options: options.into_iter().map(String::from).collect(), server }
+        let server = dir.run(&program, &options);
+        Self { dir, program, options: options.into_iter().map(String::from).collect(), server }
     }
 
     fn restart(&mut self) {
         self.server.kill();
         let options = Vec::from_iter(self.options.iter().map(String::as_str));
-        self.server = self.folder.run(&self.program, &options);
+        self.server = self.dir.run(&self.program, &options);
     }
 
     fn replica(&self, more: &[&str]) -> Server {
@@ -251,7 +251,7 @@ fn a_former_primary_sets_its_data_aside_only_if_it_has_writes_of_its_own() {
         client.line(command);
         follow(&mut client, &successor);
         await_keys(&primary.server, 1);
-        assert_eq!(primary.folder.join("dump.rdb.before-resync").exists(), has_copy);
+        assert_eq!(primary.dir.join("dump.rdb.before-resync").exists(), has_copy);
         for question in ["INFO replication", "RECORDER EVENTS 100", "RECORDER FINDINGS"] {
             let answer = client.shown(question);
             assert_eq!(answer.contains("before-resync"), has_copy, "{question}: {answer}");
@@ -309,9 +309,9 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
         "{}",
         replica.log()
     );
-    let folder = Folder::new("kept");
-    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
-    assert_eq!(folder.server(&[]).client().shown("GET precious"), "\"v\"");
+    let dir = TempDir::new("kept");
+    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), dir.join("dump.rdb")).unwrap();
+    assert_eq!(dir.server(&[]).client().shown("GET precious"), "\"v\"");
 }
 
 #[test]
@@ -348,17 +348,17 @@ fn a_replay_with_a_failed_command_allows_no_partial_synchronization() {
 fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
-    let folder = Folder::new("both");
+    let dir = TempDir::new("both");
     let port = primary.server.port().to_string();
     let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
-    let mut replica = folder.server(&options);
+    let mut replica = dir.server(&options);
     await_link(&mut replica.client());
     primary.write("precious", 1);
     assert_eq!(replica.client().shown("SAVE"), "OK");
     replica.kill();
     primary.restart();
-    await_keys(&folder.server(&options), 0);
-    assert!(folder.join("dump.rdb.before-resync").exists());
+    await_keys(&dir.server(&options), 0);
+    assert!(dir.join("dump.rdb.before-resync").exists());
 }
 
 #[test]
@@ -439,10 +439,10 @@ fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
 #[test]
 fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     simulate!();
-    let folder = Folder::new("expiring");
+    let dir = TempDir::new("expiring");
     let port = free_port().to_string();
     let options = ["--port", &port, "--save", "3600 1", "--repl-diskless-sync-delay", "0"];
-    let mut primary = folder.server(&options);
+    let mut primary = dir.server(&options);
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
@@ -453,7 +453,7 @@ fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     }
     a.send(&["SHUTDOWN"]);
     assert_eq!(primary.await_exit(), Some(0));
-    let primary = folder.server(&options);
+    let primary = dir.server(&options);
     let mut a = primary.client();
     assert_eq!(a.info("persistence", "rdb_last_load_keys_expired"), "1");
     eventually("the replica has deleted the key", || !b.shown("INFO keyspace").contains("db3"));
@@ -499,9 +499,9 @@ fn a_replica_finishes_its_load_and_protects_that_data_when_the_primary_dies() {
     primary.restart();
     sleep(Duration::from_secs(15));
     await_keys(&replica, 0);
-    let folder = Folder::new("kept");
-    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
-    assert_eq!(folder.server(&[]).client().integer("DBSIZE"), 500);
+    let dir = TempDir::new("kept");
+    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), dir.join("dump.rdb")).unwrap();
+    assert_eq!(dir.server(&[]).client().integer("DBSIZE"), 500);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn a_failover_can_be_aborted() {
     // Use new connections: the event loop may have unread input pending on an older one.
     let ask = |word: &[&str]| {
         let mut client = Client::try_connect(replica.port()).ok()?;
-        client.patience(Duration::from_secs(1));
+        client.timeout(Duration::from_secs(1));
         client.try_cmd(word).ok()
     };
     wait_until("the script runs", || matches!(ask(&["PING"]), Some(Value::Error(_))));

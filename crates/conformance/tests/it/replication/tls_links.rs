@@ -24,7 +24,7 @@ const COMMON: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--enable-debug-co
 
 /// Directives that name the files of the directory, as lines.
 fn files(setup: &Setup) -> Vec<String> {
-    let line = |name: &str, file: &str| format!("{name} {}", setup.folder().join(file).display());
+    let line = |name: &str, file: &str| format!("{name} {}", setup.dir().join(file).display());
     vec![
         line("tls-cert-file", "server.crt"),
         line("tls-key-file", "server.key"),
@@ -226,15 +226,15 @@ fn an_untrusted_peer_is_refused_and_logged() {
     let mut a = primary.plain.client();
     let mut b = replica.plain.client();
     write(&mut a, 1, 100);
-    let believed = setup.folder().join("believed.crt");
-    fs::copy(strange.folder().join("ca.crt"), &believed).unwrap();
+    let believed = setup.dir().join("believed.crt");
+    fs::copy(strange.dir().join("ca.crt"), &believed).unwrap();
     ok(&mut b, &setup.set("tls-ca-cert-file", "believed.crt"));
     follow(&mut b, primary.port);
     let line = "MASTER sync: Error condition on socket for SYNC: TLS: invalid peer certificate: UnknownIssuer";
     wait_until("it has tried twice", || replica.plain.log().matches(line).count() >= 2);
     assert!(!is_linked(&mut b));
     assert_eq!(b.info("replication", "master_link_status"), "down");
-    fs::write(&believed, fs::read(setup.folder().join("ca.crt")).unwrap()).unwrap();
+    fs::write(&believed, fs::read(setup.dir().join("ca.crt")).unwrap()).unwrap();
     await_link(&mut b);
     same(&mut a, &mut [&mut b]);
     assert!(replica.plain.log().contains("TLS files changed: configuration reloaded."));
@@ -257,7 +257,7 @@ fn a_link_verifies_the_host_on_request() {
 fn a_replica_presents_its_client_certificate_if_it_has_one() {
     let setup = Setup::new("shown");
     let primary = ours(&setup, &["--tls-auth-clients", "yes"]);
-    let ca = setup.folder().join("ca.crt").display().to_string();
+    let ca = setup.dir().join("ca.crt").display().to_string();
     // This replica has no TLS port and no certificate.
     let options = [&COMMON[..], &["--tls-replication", "yes", "--tls-ca-cert-file", &ca]].concat();
     let replica = Server::ochre(&options);
@@ -269,7 +269,7 @@ fn a_replica_presents_its_client_certificate_if_it_has_one() {
         primary.plain.log().contains("peer sent no certificates")
     });
     setup.write(&setup.issue("link"));
-    let path = |file: &str| setup.folder().join(file).display().to_string();
+    let path = |file: &str| setup.dir().join(file).display().to_string();
     ok(
         &mut b,
         &format!(
@@ -284,7 +284,7 @@ fn a_replica_presents_its_client_certificate_if_it_has_one() {
     // An untrusted certificate is refused, unless the server does not request one.
     let strange = Setup::new("shown-strange");
     strange.write(&strange.issue("stranger"));
-    let theirs = |file: &str| strange.folder().join(file).display().to_string();
+    let theirs = |file: &str| strange.dir().join(file).display().to_string();
     ok(
         &mut b,
         &format!(
@@ -459,8 +459,8 @@ fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
     let options = [&NO_PASSWORD[..], &["--tls-auth-clients", "no"]].concat();
     let primary = ours(&strange, &options);
     let port = free_port();
-    let folder = setup.folder();
-    let authorities = |setup: &Setup| fs::read_to_string(setup.folder().join("ca.crt")).unwrap();
+    let dir = setup.dir();
+    let authorities = |setup: &Setup| fs::read_to_string(setup.dir().join("ca.crt")).unwrap();
     let own = authorities(&setup);
     let mute = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let mute_port = mute.local_addr().unwrap().port();
@@ -468,11 +468,11 @@ fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
         "port 0\ntls-port {port}\nbind 127.0.0.1\ndir {}\ntls-replication yes\ntls-auto-reload-interval 1\nlogfile sentinel.log\n{}\n\
          sentinel monitor m 127.0.0.1 {} 1\nsentinel down-after-milliseconds m 1500\n\
          sentinel monitor mute 127.0.0.1 {mute_port} 1\n",
-        folder.display(),
+        dir.display(),
         files(&setup).join("\n"),
         primary.port
     );
-    let path = folder.join("sentinel.conf");
+    let path = dir.join("sentinel.conf");
     fs::write(&path, text).unwrap();
     let mut command = Command::new(Program::Ochre.find().unwrap());
     command.arg(&path).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
@@ -480,7 +480,7 @@ fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
     let config = setup.client_config(Some(&setup.issue("client")));
     let mut client = wait_for("it answers", || TlsClient::connect(port, &config).ok());
     client.talk(b"PING\r\n", b"+PONG\r\n");
-    let log = || fs::read_to_string(folder.join("sentinel.log")).unwrap_or_default();
+    let log = || fs::read_to_string(dir.join("sentinel.log")).unwrap_or_default();
     wait_until("the primary is taken for down", || log().contains("+sdown master m"));
     let line = format!(
         "Closing link to 127.0.0.1:{}: invalid peer certificate: UnknownIssuer (TLS handshake)",
@@ -489,7 +489,7 @@ fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
     // The error is logged once for the command link and once for the subscription link.
     let told = log().matches(&line).count();
     assert!((1..=2).contains(&told), "{}", log());
-    fs::write(folder.join("ca.crt"), own + &authorities(&strange)).unwrap();
+    fs::write(dir.join("ca.crt"), own + &authorities(&strange)).unwrap();
     wait_until("it is believed", || log().contains("-sdown master m"));
     client.talk(b"PING\r\n", b"+PONG\r\n");
     let line = format!("Closing link to 127.0.0.1:{mute_port}: timed out (TLS handshake)");

@@ -144,7 +144,7 @@ impl Traffic {
 /// Connects with a short timeout, so that the writer abandons a stalled server.
 fn connect(port: u16) -> Option<Client> {
     let mut client = Client::try_connect(port).ok()?;
-    client.patience(Duration::from_secs(2));
+    client.timeout(Duration::from_secs(2));
     Some(client)
 }
 
@@ -168,12 +168,12 @@ fn missing(client: &mut Client, keys: &[String]) -> Vec<String> {
 struct Again(Child);
 
 impl Again {
-    fn start(port: u16, folder: &std::path::Path) -> Self {
+    fn start(port: u16, dir: &std::path::Path) -> Self {
         let number = port.to_string();
         let mut command = Command::new(Program::Ochre.find().unwrap());
         command.args(["--port", &number, "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--enable-debug-command", "yes"]).args(login_options());
-        command.current_dir(folder);
+        command.current_dir(dir);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
         let again = Self(child);
         wait_for("it answers", || {

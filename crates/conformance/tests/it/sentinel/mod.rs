@@ -280,9 +280,9 @@ fn a_restarted_sentinel_keeps_its_state() {
 fn notification_and_reconfiguration_scripts_are_run() {
     simulate!();
     let mut servers = three(&Program::Ochre);
-    let folder = servers[1].dir().to_owned();
+    let dir = servers[1].dir().to_owned();
     let script = |name: &str| {
-        let path = folder.join(name);
+        let path = dir.join(name);
         write_script(&path, &format!("echo \"$@\" >> {}.out", path.display()));
         path.display().to_string()
     };
@@ -296,7 +296,7 @@ fn notification_and_reconfiguration_scripts_are_run() {
     let old = servers[0].port();
     fail_over(&mut servers, std::slice::from_ref(&watcher));
     let new = watcher.primary_port();
-    let told = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
+    let told = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
     eventually("the scripts ran", || {
         told("reconfigure.out").contains(&format!("m leader start 127.0.0.1 {old} 127.0.0.1 {new}"))
             && told("notify.out")

@@ -2,7 +2,7 @@
 //! without the feature can still load the files.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Program, Server, TempDir};
 
 /// Entries of a stream that is saved part by part.
 const LARGE: usize = 20_000;
@@ -69,13 +69,13 @@ fn stop(mut server: Server) {
 
 #[test]
 fn a_snapshot_keeps_the_idempotency_state() {
-    let folder = Folder::new("idmp-rdb");
-    let server = folder.server(&[]);
+    let dir = TempDir::new("idmp-rdb");
+    let server = dir.server(&[]);
     let mut client = server.client();
     let before = fill(&mut client);
     assert_eq!(client.shown("SAVE"), "OK");
     stop(server);
-    let server = folder.server(&[]);
+    let server = dir.server(&[]);
     let mut client = server.client();
     assert_eq!(known(&mut client), before);
     // Save the stream incrementally while it changes.
@@ -84,18 +84,18 @@ fn a_snapshot_keeps_the_idempotency_state() {
     wait_until("it is saved", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
     assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
     stop(server);
-    let server = folder.server(&[]);
+    let server = dir.server(&[]);
     assert_eq!(known(&mut server.client())[4], before[4]);
 }
 
 #[test]
 fn the_aof_keeps_the_idempotency_state() {
-    let folder = Folder::new("idmp-aof");
+    let dir = TempDir::new("idmp-aof");
     let options = ["--appendonly", "yes"];
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     let before = fill(&mut server.client());
     stop(server);
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     let mut client = server.client();
     assert_eq!(known(&mut client), before);
     client.shown("BGREWRITEAOF");
@@ -106,7 +106,7 @@ fn the_aof_keeps_the_idempotency_state() {
     });
     assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
     stop(server);
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     assert_eq!(known(&mut server.client()), before);
 }
 
@@ -139,14 +139,14 @@ fn servers_without_idmp_can_load_the_file() {
         if !program.is_available() {
             continue;
         }
-        let folder = Folder::new("idmp-others");
-        let server = folder.server(&["--compat", compat]);
+        let dir = TempDir::new("idmp-others");
+        let server = dir.server(&["--compat", compat]);
         let mut client = server.client();
         fill(&mut client);
         let lengths = [client.shown("XLEN s"), client.shown("XLEN large")];
         assert_eq!(client.shown("SAVE"), "OK");
         stop(server);
-        let theirs = folder.run(&program, &[]);
+        let theirs = dir.run(&program, &[]);
         let mut client = theirs.client();
         assert_eq!([client.shown("XLEN s"), client.shown("XLEN large")], lengths, "{compat}");
         assert_eq!(client.shown("DBSIZE"), "(int) 3");

@@ -14,7 +14,7 @@ use ochre_replication::group::Party;
 use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
 use crate::cluster::group;
-use crate::cluster::moves::{DEMOTED, FLUSHED, abort, refuse, say};
+use crate::cluster::moves::{DEMOTED, FLUSHED, abort, push_syncslots, refuse};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::clients::FLAG_SLOT_IMPORT;
@@ -284,7 +284,7 @@ fn advance(
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
         // The periodic ACK does not reach a connection that is busy all the time.
         ("ACK", _) if state != State::Failed => {
-            say(cx.out.buffer(), &["ACK"]);
+            push_syncslots(cx.out.buffer(), &["ACK"]);
             replicate::retry_pause(cx);
         }
         ("CAPA", _) if state != State::Failed => {}
@@ -324,7 +324,7 @@ fn take_slots(engine: &'static Engine, import: &Arc<Move>) {
             group::give_up_import(engine, &job, "No majority has confirmed the import");
         }
     };
-    if let Err(error) = engine.host.run_aside("slot-import", Box::new(work)) {
+    if let Err(error) = engine.host.spawn_blocking("slot-import", Box::new(work)) {
         group::give_up_import(engine, import, &error.to_string());
     }
 }

@@ -112,7 +112,7 @@ pub(super) fn rebalance(
     let protocol = cx.session.protocol;
     let answered = Arc::clone(&waiter);
     let work = move || {
-        let outcome = carry_out(engine, &view, &options);
+        let outcome = plan_and_run(engine, &view, &options);
         if answered.claim() {
             let mut reply = Vec::new();
             write(&outcome, &options, &mut Reply::new(&mut reply, protocol));
@@ -121,14 +121,14 @@ pub(super) fn rebalance(
         }
     };
 
-    let begun = engine.host.run_aside("rebalance", Box::new(work));
+    let begun = engine.host.spawn_blocking("rebalance", Box::new(work));
     begun.map_err(|error| ReplyError::new(format!("ERR No thread could be started: {error}")))?;
     blocking::begin(cx, row, Some(waiter));
     Ok(())
 }
 
 /// Collects the statistics, plans, and starts the moves if requested.
-fn carry_out(engine: &'static Engine, view: &View, options: &Options) -> Result<Vec<Planned>> {
+fn plan_and_run(engine: &'static Engine, view: &View, options: &Options) -> Result<Vec<Planned>> {
     let is_asked = |index: &usize| {
         let node = &view.nodes[*index];
         !node.is_replica && !node.in_handshake && node.health != Health::Failed

@@ -21,7 +21,7 @@ use ochre_resp::push_command;
 
 use super::{count_all, moves, order};
 use crate::cluster::DISABLED;
-use crate::cluster::moves::{abort, say};
+use crate::cluster::moves::{abort, push_syncslots};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
@@ -147,14 +147,14 @@ pub(super) fn retry_pause(cx: &mut Context<'_>) {
         AckWait { offset, local: None, replicas: Required::AllUp }.is_met(cx.engine)
     };
     if cx.session.pause_awaits.take_if(is_met).is_some() {
-        say(cx.out.buffer(), &["REQUEST-PAUSE"]);
+        push_syncslots(cx.out.buffer(), &["REQUEST-PAUSE"]);
     }
 }
 
 /// Asks the source of an import for the slots, once the replicas have all keys.
 pub(super) fn request_failover(cx: &mut Context<'_>, row: &Row, timeout: Millis) {
     if !await_replicas(cx, row, Required::AllUp, timeout, MigrationStep::RequestFailover) {
-        say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
+        push_syncslots(cx.out.buffer(), &["REQUEST-FAILOVER"]);
     }
 }
 
@@ -199,7 +199,7 @@ impl NextStep for MigrationStep {
             },
             MigrationStep::RequestPause => retry_pause(cx),
             MigrationStep::RequestFailover if acknowledged.is_ok() => {
-                say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
+                push_syncslots(cx.out.buffer(), &["REQUEST-FAILOVER"]);
             }
             MigrationStep::RequestFailover => {
                 if let Some(import) = &cx.session.import {

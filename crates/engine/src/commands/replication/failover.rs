@@ -25,7 +25,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     }
 
     drop(cx.held.take());
-    admit::step_aside(cx);
+    admit::release_admission(cx);
 
     if let [_, word] = args
         && is(word, "abort")

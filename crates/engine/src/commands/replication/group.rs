@@ -49,15 +49,15 @@ fn ip_of(socket_address: &str) -> String {
 
 /// The client's handshake, if it takes part in synchronous replication.
 fn handshake(cx: &Context<'_>) -> Option<Handshake> {
-    let says = &cx.session.replica_says;
-    let status = *says.group_status.clone()?;
-    let host = says.ip.clone().unwrap_or_else(|| ip_of(&cx.session.info.addr));
+    let announced = &cx.session.replconf_options;
+    let status = *announced.group_status.clone()?;
+    let host = announced.ip.clone().unwrap_or_else(|| ip_of(&cx.session.info.addr));
     let ours = history::lineage(cx.engine);
     Some(Handshake {
         status,
-        address: Address { host, port: says.port },
-        is_catching_up: says.is_catching_up,
-        has_our_writes: says
+        address: Address { host, port: announced.port },
+        is_catching_up: announced.is_catching_up,
+        has_our_writes: announced
             .lineage
             .as_ref()
             .is_some_and(|it| ours.compare(it) == Relation::Behind),
@@ -68,9 +68,9 @@ fn handshake(cx: &Context<'_>) -> Option<Handshake> {
 pub(super) fn admit(cx: &mut Context<'_>) -> Result {
     let handshake = handshake(cx);
     match group::with(cx.engine, |machine| machine.admit(handshake.as_ref())) {
-        Ok(grant) => cx.session.replica_says.grant = grant,
+        Ok(grant) => cx.session.replconf_options.grant = grant,
         // A backup may be taken from any node.
-        Err(NoLeader) if cx.session.replica_says.rdb_only => {}
+        Err(NoLeader) if cx.session.replconf_options.rdb_only => {}
         Err(NoLeader) if handshake.is_some() => {
             return Err(ReplyError::fixed(
                 "NOLEADER This server does not lead the replica's group",
@@ -88,12 +88,12 @@ pub(super) fn link_of(cx: &Context<'_>) -> Option<GroupLink> {
     Some(GroupLink {
         handshake: handshake(cx).filter(|handshake| !handshake.is_catching_up)?,
         local_ip: ip_of(&cx.session.info.laddr),
-        term: cx.session.replica_says.grant.map_or(0, |grant| grant.term),
+        term: cx.session.replconf_options.grant.map_or(0, |grant| grant.term),
     })
 }
 
 /// Handles the argument of a PING from the primary or the AOF, which may be a membership.
-pub(crate) fn obey_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
+pub(crate) fn replay_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let engine = cx.engine;
     if !text.starts_with(MARK.as_bytes()) || cx.held.is_some() {
         return Ok(());

@@ -15,13 +15,13 @@ use ochre_replication::group::Status;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::group;
-use crate::actions::failover::show_primary;
+use crate::actions::failover::update_replicaof;
 use crate::actions::group::record_acks;
 use crate::actions::{history, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
-use crate::session::{ReplicaState, Supply};
+use crate::session::{FeedSource, ReplicaState};
 use crate::state::clients::FLAG_REPLICA;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
@@ -71,7 +71,7 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     // A primary replicates SETSLOT before it runs it, and may end in between. The log of the next
     // history never closes such a slot, so the replica needs the open slots of a snapshot.
     let has_stale_slot =
-        cx.session.replica_says.has_extra_open_slot && args[1] != lineage.current.id.as_bytes();
+        cx.session.replconf_options.has_extra_open_slot && args[1] != lineage.current.id.as_bytes();
     if let Some(from) = from
         && !has_stale_slot
         && lineage.passes(args[1], from)
@@ -79,8 +79,8 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
         become_replica(cx, Some(from), true, epoch)?;
-        let line = if cx.session.replica_says.psync2 {
-            let grant = cx.session.replica_says.grant.map(|grant| format!(" {grant}"));
+        let line = if cx.session.replconf_options.psync2 {
+            let grant = cx.session.replconf_options.grant.map(|grant| format!(" {grant}"));
             format!("CONTINUE {}{}", lineage.current.id, grant.unwrap_or_default())
         } else {
             "CONTINUE".to_owned()
@@ -104,20 +104,23 @@ fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
 
     let engine = cx.engine;
     let now_ms = cx.worker.now.steady_ms;
-    let says = &mut cx.session.replica_says;
-    let Some(lineage) = &says.lineage else {
+    let announced = &mut cx.session.replconf_options;
+    let Some(lineage) = &announced.lineage else {
         // A replica of Redis or Valkey holds an election if its restarted primary asks for one.
         if let Some(offset) = offset.filter(|offset| *offset > 0 && is_recovering(engine)) {
             let lineage = Lineage::at(String::from_utf8_lossy(id).into(), Point::Logged(offset));
-            restart::judge(engine, &lineage, true, now_ms);
+            restart::compare_with_replica(engine, &lineage, true, now_ms);
         }
         return Ok(());
     };
 
     // No cluster elects a successor for a primary without slots.
-    let keeps_data = says.keeps_data && (!engine.cluster.is_on() || engine.cluster.owns_slots());
-    says.relation = Some(restart::judge(engine, lineage, keeps_data, now_ms));
-    if keeps_data && says.relation == Some(Relation::Ahead) && restart::is_yielding(engine, now_ms)
+    let keeps_data =
+        announced.keeps_data && (!engine.cluster.is_on() || engine.cluster.owns_slots());
+    announced.relation = Some(restart::compare_with_replica(engine, lineage, keeps_data, now_ms));
+    if keeps_data
+        && announced.relation == Some(Relation::Ahead)
+        && restart::is_yielding(engine, now_ms)
     {
         return Err(ReplyError::fixed(
             "NOHISTORY This server has restarted without the replica's data",
@@ -141,7 +144,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     if engine.history.id().as_bytes() != id {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER replid must match my replid."));
     }
-    show_primary(engine, None);
+    update_replicaof(engine, None);
     replication::promote(engine);
     cx.worker.take_role(engine);
     engine.send_to_all(|| Message::Wake);
@@ -152,8 +155,8 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
 
 /// Whether this server must not synchronize replicas, because its own data may soon be replaced.
 fn is_cut_off(cx: &Context<'_>) -> bool {
-    let says = &cx.session.replica_says;
-    if says.is_catching_up && says.grant.is_some() {
+    let announced = &cx.session.replconf_options;
+    if announced.is_catching_up && announced.grant.is_some() {
         return false;
     }
     let link = &cx.engine.primary_link;
@@ -177,23 +180,23 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
 
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
     // A download of the snapshot, as by `ochre-cli --rdb`, makes no replica.
-    if !cx.session.replica_says.rdb_only {
+    if !cx.session.replconf_options.rdb_only {
         cx.engine.past.note_full_sync(cx.worker.now.steady_ms);
     }
 
     let epoch = cx.engine.history.epoch();
     become_replica(cx, None, announces, epoch)?;
 
-    let says = &cx.session.replica_says;
-    let mut wants = says.wants;
-    if wants.reader == ReplicaVersion::Unknown && says.psync2 && !says.has_rdb_channel {
+    let announced = &cx.session.replconf_options;
+    let mut wants = announced.wants;
+    if wants.reader == ReplicaVersion::Unknown && announced.psync2 && !announced.has_rdb_channel {
         wants.reader = ReplicaVersion::OlderRedis;
     }
     let request = SyncRequest {
         event_loop: cx.worker.index,
         client: cx.session.id(),
         announces,
-        takes_stream: says.eof,
+        takes_stream: announced.eof,
         wants,
     };
 
@@ -218,14 +221,14 @@ fn become_replica(
     }
 
     let info = &cx.session.info;
-    let says = &cx.session.replica_says;
+    let announced = &cx.session.replconf_options;
     let ip = info.addr.rsplit_once(':').map_or("", |(ip, _)| ip).to_owned();
     let offset = from.unwrap_or(0);
     let replica = Arc::new(Replica {
         client: id,
         event_loop: cx.worker.index,
-        ip: says.ip.clone().unwrap_or(ip),
-        port: says.port.into(),
+        ip: announced.ip.clone().unwrap_or(ip),
+        port: announced.port.into(),
         online: from.is_some().into(),
         in_bulk: false.into(),
         acknowledged: offset.into(),
@@ -235,16 +238,16 @@ fn become_replica(
         has_loaded: from.is_some().into(),
         has_aof: false.into(),
         has_diverged: false.into(),
-        obeys_failover: says.wants.reader.reads_valkey(),
+        supports_failover: announced.wants.reader.reads_valkey(),
         group_link: group::link_of(cx),
     });
 
-    let rdb_only = says.rdb_only;
-    let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
+    let rdb_only = announced.rdb_only;
+    let feed_source = if from.is_some() { FeedSource::Log } else { FeedSource::Nothing };
     info.set_flag(FLAG_REPLICA, true);
     cx.engine.replicas.add(Arc::clone(&replica));
     let took_ms = cx.worker.now.steady_ms;
-    let state = ReplicaState { replica, offset, epoch, supply, took_ms, rdb_only };
+    let state = ReplicaState { replica, offset, epoch, feed_source, took_ms, rdb_only };
     cx.session.replica = Some(Box::new(state));
     Ok(())
 }
@@ -275,11 +278,11 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         let word = pair[0];
         let value = pair[1];
         let number = parse_i64(value).and_then(|n| u64::try_from(n).ok());
-        let says = &mut cx.session.replica_says;
+        let announced = &mut cx.session.replconf_options;
 
         if is(word, "listening-port") {
             let port = number.and_then(|n| u16::try_from(n).ok());
-            says.port = port.ok_or(NOT_INTEGER)?;
+            announced.port = port.ok_or(NOT_INTEGER)?;
         } else if is(word, "ip-address") {
             // INFO shows the address in a list of `name=value` pairs, and sentinels dial it.
             let is_foreign = |byte: &u8| !byte.is_ascii_graphic() || b",=".contains(byte);
@@ -288,15 +291,16 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                     "ERR REPLCONF ip-address is no address or host name",
                 ));
             }
-            says.ip = Some(String::from_utf8_lossy(value).into_owned());
+            announced.ip = Some(String::from_utf8_lossy(value).into_owned());
         } else if is(word, "capa") {
-            says.psync2 |= is(value, "psync2");
-            says.eof |= is(value, "eof");
-            says.has_rdb_channel |= is(value, "rdb-channel-repl");
-            says.keeps_data |= is(value, "keeps-data");
-            says.is_catching_up |= is(value, "catch-up");
+            announced.psync2 |= is(value, "psync2");
+            announced.eof |= is(value, "eof");
+            announced.has_rdb_channel |= is(value, "rdb-channel-repl");
+            announced.keeps_data |= is(value, "keeps-data");
+            announced.is_catching_up |= is(value, "catch-up");
             if let Some(text) = value.strip_prefix(b"sync=") {
-                says.group_status = str::from_utf8(text).ok().and_then(Status::parse).map(Box::new);
+                announced.group_status =
+                    str::from_utf8(text).ok().and_then(Status::parse).map(Box::new);
             }
             if let Some(offset) = value.strip_prefix(b"holds=").and_then(parse_u64)
                 && let Some(state) = &cx.session.replica
@@ -305,11 +309,12 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 record_acks(cx.engine, link.term, Some((link.handshake.status.id, offset)));
             }
             if let Some(text) = value.strip_prefix(b"lineage=") {
-                says.lineage = str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
+                announced.lineage =
+                    str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
             }
             if let Some(slot) = value.strip_prefix(b"open-slot=").and_then(parse_i64) {
                 let is_open = u16::try_from(slot).is_ok_and(|it| cx.engine.cluster.is_open(it));
-                says.has_extra_open_slot |= !is_open;
+                announced.has_extra_open_slot |= !is_open;
             }
             if let Some(state) = cx.session.replica.as_ref().filter(|_| is(value, "diverged")) {
                 state.replica.has_diverged.store(true, Ordering::Relaxed);
@@ -323,15 +328,15 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         } else if is(word, "getack") {
             // This arrives in the primary's stream; the link thread replies.
             is_silent = true;
-            cx.session.ack_wanted = cx.worker.must_obey();
+            cx.session.ack_wanted = cx.worker.is_replaying();
         } else if is(word, "rdb-only") {
-            says.rdb_only = match parse_i64(value) {
+            announced.rdb_only = match parse_i64(value) {
                 Some(number @ 0..=1) => number == 1,
                 Some(_) => return Err(NOT_ZERO_OR_ONE),
                 None => return Err(NOT_INTEGER),
             };
         } else if is(word, "rdb-filter-only") {
-            says.wants.content = SnapshotContent::parse(value).ok_or_else(|| {
+            announced.wants.content = SnapshotContent::parse(value).ok_or_else(|| {
                 let value = String::from_utf8_lossy(value);
                 ReplyError::new(format!("ERR Unsupported rdb-filter-only option: {value}"))
             })?;
@@ -340,7 +345,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 let value = String::from_utf8_lossy(value);
                 ReplyError::new(format!("ERR Unrecognized version format: {value}"))
             })?;
-            says.wants.reader = match (major, minor) {
+            announced.wants.reader = match (major, minor) {
                 (..9, _) => ReplicaVersion::Valkey8,
                 (9, 0) => ReplicaVersion::Valkey90,
                 _ => ReplicaVersion::Valkey91,
@@ -373,7 +378,7 @@ fn version(text: &[u8]) -> Option<(u8, u8)> {
 fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
     let Some(state) = &mut cx.session.replica else { return };
     let Some(offset) = offset else { return };
-    if let Supply::Acknowledgement { came } = &mut state.supply {
+    if let FeedSource::Acknowledgement { came } = &mut state.feed_source {
         *came = true;
     }
     state.replica.has_loaded.store(true, Ordering::Relaxed);

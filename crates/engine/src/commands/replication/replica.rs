@@ -7,7 +7,7 @@ use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::{ReplyError, Result};
 
-use crate::actions::failover::show_primary;
+use crate::actions::failover::update_replicaof;
 use crate::actions::replication;
 use crate::context::Context;
 use crate::request::admit::{self, HandlerResult, Scope};
@@ -44,7 +44,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     };
 
     let engine = cx.engine;
-    admit::step_aside(cx);
+    admit::release_admission(cx);
     let _role = engine.failover.change_role();
 
     let current = engine.primary_link.primary();
@@ -60,7 +60,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         return Err(loading_error(cx.runtime().settings.compat));
     }
 
-    show_primary(engine, target.as_ref());
+    update_replicaof(engine, target.as_ref());
     match target {
         Some(target) => {
             let text = format!("REPLICAOF {}:{} enabled (user request)", target.host, target.port);

@@ -45,7 +45,7 @@ fn refuse(error: String) -> Verdict {
 pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     // A web page can make a browser send an HTTP request here. Its body must not run as commands.
     let is_http = args[0].eq_ignore_ascii_case(b"post") || args[0].eq_ignore_ascii_case(b"host:");
-    if is_http && !cx.worker.must_obey() {
+    if is_http && !cx.worker.is_replaying() {
         if cx.engine.clients.is_time_for_http_warning(cx.worker.now.steady_ms / 1000) {
             cx.engine.host.log(&format!(
                 "Possible SECURITY ATTACK detected: a client at {} sent an HTTP request. The \
@@ -218,7 +218,7 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
 fn is_rescue(cx: &Context<'_>, request: &Request<'_>) -> bool {
     cx.engine.scripts.is_busy()
         && request.script.is_none()
-        && !cx.worker.must_obey()
+        && !cx.worker.is_replaying()
         && !any_lacks(cx, request, Flags::ALLOW_BUSY)
 }
 
@@ -298,7 +298,7 @@ pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdi
 /// The error that refuses writes after a failed save or AOF write, if one applies.
 #[cold]
 pub(crate) fn disk_error(engine: &Engine, settings: &Settings) -> Option<ReplyError> {
-    if !engine.saves.has_trouble() {
+    if !engine.saves.may_have_disk_error() {
         return None;
     }
     if let Some(why) = engine.saves.aof_error() {
@@ -343,7 +343,7 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 }
 
 pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    if !says_it_writes(cx, request.row, request.args) {
+    if !declares_writes(cx, request.row, request.args) {
         return Ok(());
     }
     // If a FAILOVER is aborted, this server takes the write after all.
@@ -363,7 +363,7 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         None => MASTER_DOWN,
     };
     // A new primary of the group copies data just when the old one is gone.
-    let is_copy = cx.session.replica_says.is_catching_up
+    let is_copy = cx.session.replconf_options.is_catching_up
         && request.row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA);
     refuse_if(
         is_stale(cx) && !is_copy && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
@@ -390,7 +390,7 @@ pub(super) fn loading(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     }
     let loading = &cx.engine.loading;
     let lacks_data = loading.is_on() && any_command(cx, request.row, request.args, needs_data);
-    if lacks_data || (loading.is_aside() && any_has(cx, request, Flags::NO_ASYNC_LOADING)) {
+    if lacks_data || (loading.is_async() && any_has(cx, request, Flags::NO_ASYNC_LOADING)) {
         return Err(loading_error(cx.worker.runtime.settings.compat).into());
     }
     Ok(())
@@ -413,7 +413,7 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Compat::Valkey9 => Flags::NO_MULTI | Flags::SETS_REPLY_MODE,
         _ => Flags::NO_MULTI,
     };
-    if cx.worker.must_obey() || !request.row.spec.flags.intersects(refused) {
+    if cx.worker.is_replaying() || !request.row.spec.flags.intersects(refused) {
         return Err(Stop::Queue);
     }
     refuse(match cx.worker.runtime.settings.compat {
@@ -438,7 +438,7 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let is_held = match cx.engine.pause(cx.worker.now.steady_ms) {
         Pause::Off => false,
         // Any command of the primary moves the replication offset.
-        Pause::Write => cx.worker.must_obey() || may_write(cx, request.row, request.args),
+        Pause::Write => cx.worker.is_replaying() || may_write(cx, request.row, request.args),
         Pause::All => true,
     };
     let is_heartbeat = cx.session.info.has_flag(FLAG_GROUP_LINK)
@@ -461,16 +461,16 @@ pub(crate) fn may_write(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
 
 /// Whether the command declares that it writes. A script without flags does not; its calls are
 /// checked instead. PUBLISH does not either, because sentinels need it while writes are refused.
-pub(crate) fn says_it_writes(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn declares_writes(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     any_command(cx, row, args, |row, script| {
         row.spec.flags.contains(Flags::WRITE)
-            || script.is_some_and(|script| cx.engine.scripts.says_it_writes(row, script))
+            || script.is_some_and(|script| cx.engine.scripts.declares_writes(row, script))
     })
 }
 
 /// Whether this is a write that can still be refused. A script that has written must finish.
 fn starts_writing(cx: &Context<'_>, request: &Request<'_>) -> bool {
-    says_it_writes(cx, request.row, request.args)
+    declares_writes(cx, request.row, request.args)
         && !request.script.is_some_and(|script| script.has_written)
 }
 

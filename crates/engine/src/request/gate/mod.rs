@@ -26,7 +26,7 @@ use crate::state::pause::Pause;
 use crate::state::registry::Row;
 use crate::worker::Source;
 
-pub(crate) use self::checks::{disk_error, loading_error, says_it_writes, unknown};
+pub(crate) use self::checks::{declares_writes, disk_error, loading_error, unknown};
 pub(crate) use self::holds::before_ask;
 pub(crate) use self::script::ScriptState;
 
@@ -68,12 +68,12 @@ const RULES: &[Rule] = &[
     rule(checks::subscribed,        CLIENT,                 |cx| cx.session.only_listens()),
     rule(checks::yielding,          CLIENT | SCRIPT,        |cx| is_yielding(cx.engine, cx.worker.now.steady_ms)),
     rule(checks::too_few_replicas,  CLIENT | SCRIPT,        |cx| cx.runtime().settings.min_replicas > 0),
-    rule(checks::disk_failure,      CLIENT | SCRIPT,        |cx| cx.engine.saves.has_trouble()),
+    rule(checks::disk_failure,      CLIENT | SCRIPT,        |cx| cx.engine.saves.may_have_disk_error()),
     rule(checks::sent_by_replica,   CLIENT,                 |cx| cx.session.replica.is_some()),
     rule(checks::redirect,          CLIENT,                 |cx| cx.worker.follows),
     rule(checks::read_only,         CLIENT | SCRIPT,        |cx| cx.worker.is_read_only()),
     rule(checks::stale,             CLIENT | SCRIPT,        |cx| cx.worker.follows),
-    rule(script::declared_flags,    SCRIPT_START,           |cx| !cx.worker.must_obey()),
+    rule(script::declared_flags,    SCRIPT_START,           |cx| !cx.worker.is_replaying()),
     rule(script::out_of_memory,     SCRIPT,                 |cx| cx.worker.is_out_of_memory),
     rule(checks::loading,           CLIENT,                 may_load),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
@@ -95,7 +95,7 @@ fn is_paused(cx: &Context<'_>) -> bool {
 
 /// Whether loading may be in progress during this batch. A replica can start to load at any time.
 fn may_load(cx: &Context<'_>) -> bool {
-    cx.worker.follows || cx.engine.loading.is_on() || cx.engine.loading.is_aside()
+    cx.worker.follows || cx.engine.loading.is_on() || cx.engine.loading.is_async()
 }
 
 /// A command to be checked by the gate.
@@ -169,7 +169,7 @@ impl Gate {
     pub(crate) fn of_session(cx: &mut Context<'_>) -> Self {
         cx.worker.enter(cx.engine);
         cx.worker.is_out_of_memory = false;
-        if cx.worker.must_obey() {
+        if cx.worker.is_replaying() {
             return Self::arm(cx, STREAM);
         }
         if cx.worker.is_in_group {
@@ -186,7 +186,7 @@ impl Gate {
 
     /// The gate for the commands that a script calls. It is valid until the script ends.
     pub(crate) fn of_script(cx: &Context<'_>) -> Self {
-        if cx.worker.must_obey() { Self::arm(cx, STREAM_SCRIPT) } else { Self::arm(cx, SCRIPT) }
+        if cx.worker.is_replaying() { Self::arm(cx, STREAM_SCRIPT) } else { Self::arm(cx, SCRIPT) }
     }
 
     /// Finds the rules that can fire now for commands of this origin.

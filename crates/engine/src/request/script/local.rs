@@ -155,7 +155,7 @@ impl Local {
 
     fn set_limits(&mut self, cx: &Context<'_>) {
         let settings = &cx.runtime().settings;
-        let memory = if cx.worker.must_obey() { 0 } else { cx.engine.script_budget(settings) };
+        let memory = if cx.worker.is_replaying() { 0 } else { cx.engine.script_budget(settings) };
         let limits = Limits { memory, instructions: settings.script_instruction_limit };
         if limits != self.limits {
             self.limits = limits;

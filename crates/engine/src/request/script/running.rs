@@ -53,7 +53,7 @@ use crate::request::{self, detach, obey, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
 use crate::state::registry::{Row, Run};
-use crate::state::scripts::{Fate, Kind, Slow};
+use crate::state::scripts::{Kind, ScriptOutcome, Slow};
 use crate::worker::Worker;
 
 /// Maximum arguments of the calling command that FUNCTION STATS shows.
@@ -132,7 +132,7 @@ impl Running {
     fn new(cx: &Context<'_>) -> Self {
         Self {
             engine: cx.engine,
-            worker: Worker::new(cx.engine, cx.worker.index, cx.worker.bin.clone(), 0),
+            worker: Worker::new(cx.engine, cx.worker.index, cx.worker.lazy_free.clone(), 0),
             session: Session::new(Arc::new(ClientInfo::internal()), true),
             scratch: Output::default(),
             locked: cx.engine.shards.lock_none(),
@@ -199,8 +199,8 @@ pub(crate) fn run(
 ) -> std::result::Result<(), Retry> {
     let engine = cx.engine;
     let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
-    let doubt = call.mode.proof.check(call.args, &lookup(engine)).err();
-    let scope = if doubt.is_none() {
+    let proof_error = call.mode.proof.check(call.args, &lookup(engine)).err();
+    let scope = if proof_error.is_none() {
         Scope::of(&keys, !call.script.is_read_only())
     } else {
         Scope::Exclusive
@@ -211,8 +211,8 @@ pub(crate) fn run(
         Some(locked) => locked,
         None => admit::sequence(cx, scope)?,
     };
-    if let Some(doubt) = doubt {
-        call.mode.note_exclusive(doubt);
+    if let Some(proof_error) = proof_error {
+        call.mode.note_exclusive(proof_error);
     }
     if locked.is_exclusive() {
         cx.worker.exclusive_scripts += 1;
@@ -293,7 +293,7 @@ pub(crate) fn run(
     if let Done::Failed { text, counted } = done {
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
-        if cx.worker.must_obey() {
+        if cx.worker.is_replaying() {
             obey::note(cx, Some(row), false, &error);
         }
         if !counted {
@@ -344,7 +344,7 @@ impl Running {
         let keys = admit::with_names(&[], &names);
         let writes = !self.script.is_read_only();
         let before = self.script.has_written.then_some(&self.before);
-        detach::hurry(self.engine, &self.worker);
+        detach::request_hand_off(self.engine, &self.worker);
         self.detached =
             detach::begin(self.engine, &self.worker, &mut self.locked, &keys, writes, before);
     }
@@ -395,7 +395,7 @@ impl Running {
             token::check()?;
         }
 
-        let is_watched = request::watch::may_take_long(row) && !self.worker.must_obey();
+        let is_watched = request::watch::may_take_long(row) && !self.worker.is_replaying();
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
 
@@ -522,7 +522,7 @@ impl Running {
         if self.script.has_written {
             return Ok(());
         }
-        if self.watch.as_ref().is_some_and(|watch| !watch.slow.decide(Fate::Finishes)) {
+        if self.watch.as_ref().is_some_and(|watch| !watch.slow.decide(ScriptOutcome::Finishes)) {
             return Err(Stop::Abandoned.into());
         }
         self.script.has_written = true;
@@ -555,10 +555,10 @@ impl Running {
                 obstacle: self.worker.runner.obstacle(),
                 is_listed: AtomicBool::new(false),
                 is_busy: AtomicBool::new(false),
-                fate: OnceLock::new(),
+                outcome: OnceLock::new(),
             };
-            if self.script.has_written || self.worker.must_obey() {
-                slow.decide(Fate::Finishes);
+            if self.script.has_written || self.worker.is_replaying() {
+                slow.decide(ScriptOutcome::Finishes);
             }
             let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
             Arc::new(ScriptWatch { engine: self.engine, slow: Arc::new(slow), threshold_ms })

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ochre_kit::{BoxError, Cache, Kit};
-use ochre_testkit::{Folder, free_port};
+use ochre_testkit::{TempDir, free_port};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -111,7 +111,7 @@ async fn a_cache_agrees_with_sqlite() {
 struct Postgres {
     process: Child,
     port: u16,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
 impl Postgres {
@@ -137,18 +137,18 @@ impl Postgres {
     }
 
     fn start() -> Postgres {
-        let folder = Folder::new("kit-postgres");
+        let dir = TempDir::new("kit-postgres");
         let port = free_port();
-        let open = Command::new("chmod").arg("777").arg(folder.path()).status();
+        let open = Command::new("chmod").arg("777").arg(dir.path()).status();
         assert!(open.unwrap().success());
-        let data = folder.join("data");
+        let data = dir.join("data");
         let mut init = Postgres::command("initdb");
         let init = init.args(["--auth=trust", "--username=ochre", "--no-sync", "-D"]).arg(&data);
         assert!(init.status().unwrap().success(), "initdb fails");
         let mut server = Postgres::command("postgres");
-        server.arg("-D").arg(&data).arg("-k").arg(folder.path()).args(["-c", "fsync=off"]);
+        server.arg("-D").arg(&data).arg("-k").arg(dir.path()).args(["-c", "fsync=off"]);
         server.args(["-c", "wal_level=logical", "-h", "127.0.0.1", "-p", &port.to_string()]);
-        Postgres { process: server.spawn().unwrap(), port, _folder: folder }
+        Postgres { process: server.spawn().unwrap(), port, _dir: dir }
     }
 
     async fn connect(&self) -> tokio_postgres::Client {

@@ -15,7 +15,7 @@ use ochre_kit::Kit;
 use ochre_server::Ochre;
 
 /// Timeout for conditions that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn connect(server: &Ochre) -> Kit {
     Kit::connect(&format!("redis://127.0.0.1:{}", server.port().unwrap())).await.unwrap()
@@ -29,5 +29,5 @@ async fn start() -> (Ochre, Kit) {
 
 /// Fails the test when the future takes too long.
 async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("it takes too long")
+    tokio::time::timeout(TIMEOUT, future).await.expect("it takes too long")
 }

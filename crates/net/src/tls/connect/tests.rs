@@ -8,7 +8,7 @@ use rustls::{ServerConnection, StreamOwned};
 
 use super::*;
 use crate::tls::options::{Options, Verify};
-use crate::tls::testing::{Authority, Folder};
+use crate::tls::testing::{Authority, Dir};
 use crate::tls::{Acceptor, ConfigError};
 
 type Served = StreamOwned<ServerConnection, TcpStream>;
@@ -44,20 +44,20 @@ fn shake(client: &mut TlsClient) -> io::Result<()> {
 /// A CA, a directory with a certificate from it, and options that name those files.
 struct Files {
     authority: Authority,
-    folder: Folder,
+    dir: Dir,
     options: Options,
 }
 
 fn files(name: &str) -> Files {
     let authority = Authority::new();
-    let folder = Folder::new(name);
-    let options = folder.options(&authority, "both");
-    Files { authority, folder, options }
+    let dir = Dir::new(name);
+    let options = dir.options(&authority, "both");
+    Files { authority, dir, options }
 }
 
 #[test]
 fn large_and_small_messages_arrive_in_both_directions() {
-    let Files { folder: _folder, mut options, .. } = files("connect");
+    let Files { dir: _dir, mut options, .. } = files("connect");
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         options.protocols = protocol.to_owned();
         let acceptor = Acceptor::new(&options).unwrap().made;
@@ -92,7 +92,7 @@ fn large_and_small_messages_arrive_in_both_directions() {
 /// A timeout loses no data, during or after the handshake.
 #[test]
 fn a_timeout_loses_no_bytes() {
-    let Files { folder: _folder, options, .. } = files("silence");
+    let Files { dir: _dir, options, .. } = files("silence");
     let acceptor = Acceptor::new(&options).unwrap().made;
     let connector = Connector::new(&options).unwrap().made;
     let (go, wait) = std::sync::mpsc::channel();
@@ -139,13 +139,13 @@ fn a_timeout_loses_no_bytes() {
 /// server asks.
 #[test]
 fn only_certificates_of_a_trusted_ca_are_accepted() {
-    let Files { authority, folder, options } = files("believed");
-    let Files { folder: _other_folder, options: strange, .. } = files("strange");
+    let Files { authority, dir, options } = files("believed");
+    let Files { dir: _other_dir, options: strange, .. } = files("strange");
     let acceptor = Acceptor::new(&options).unwrap().made;
     let serve = |mut served: Served| served.read_exact(&mut [0; 1]).is_ok();
 
     // The certificate is for "localhost", but no host name is checked.
-    let mut own = folder.options(&authority, "client");
+    let mut own = dir.options(&authority, "client");
     own.client_cert_file = own.cert_file.take();
     own.client_key_file = own.key_file.take();
     let connector = Connector::new(&own).unwrap().made;
@@ -185,7 +185,7 @@ fn only_certificates_of_a_trusted_ca_are_accepted() {
 /// certificate is used.
 #[test]
 fn a_client_certificate_without_its_key_is_ignored_with_a_notice() {
-    let Files { folder: _folder, mut options, .. } = files("half");
+    let Files { dir: _dir, mut options, .. } = files("half");
     options.client_cert_file = options.cert_file.clone();
     let made = Connector::new(&options).unwrap();
     assert!(made.notices.iter().any(|line| line.contains("tls-client-key-file")));
@@ -198,7 +198,7 @@ fn a_client_certificate_without_its_key_is_ignored_with_a_notice() {
 /// A server that disconnects, and one that does not speak TLS.
 #[test]
 fn the_handshake_fails_on_eof_or_plain_text() {
-    let Files { folder: _folder, options, .. } = files("ends");
+    let Files { dir: _dir, options, .. } = files("ends");
     let connector = Connector::new(&options).unwrap().made;
     for (said, kind) in [
         (&b""[..], io::ErrorKind::UnexpectedEof),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 use crate::tls::options::{Options, SessionLimits, Verify};
-use crate::tls::testing::{Authority, Folder};
+use crate::tls::testing::{Authority, Dir};
 
 /// Both ends of a loopback connection, without blocking.
 fn sockets() -> (Arc<Socket>, Arc<Socket>) {
@@ -22,8 +22,8 @@ fn sockets() -> (Arc<Socket>, Arc<Socket>) {
 /// Creates a client and server that trust the same CA, before their handshake.
 fn pair(change: impl Fn(&mut Options)) -> (TlsStream, TlsStream) {
     let authority = Authority::new();
-    let folder = Folder::new(&format!("{:?}", std::thread::current().id()));
-    let mut options = folder.options(&authority, "both");
+    let dir = Dir::new(&format!("{:?}", std::thread::current().id()));
+    let mut options = dir.options(&authority, "both");
     change(&mut options);
     let acceptor = Acceptor::new(&options).unwrap().made;
     options.verify = Verify::Yes;
@@ -33,13 +33,13 @@ fn pair(change: impl Fn(&mut Options)) -> (TlsStream, TlsStream) {
 }
 
 fn deadline() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "a test's patience is wall-clock time")]
+    #[expect(clippy::disallowed_methods, reason = "a test's timeout is wall-clock time")]
     let now = Instant::now();
     now + Duration::from_secs(20)
 }
 
 fn in_time(deadline: Instant) {
-    #[expect(clippy::disallowed_methods, reason = "a test's patience is wall-clock time")]
+    #[expect(clippy::disallowed_methods, reason = "a test's timeout is wall-clock time")]
     let now = Instant::now();
     assert!(now < deadline, "it takes too long");
     std::thread::yield_now();
@@ -188,9 +188,9 @@ fn input_that_is_not_a_tls_handshake_is_an_error() {
 #[test]
 fn certificates_are_asked_for_as_configured() {
     let authority = Authority::new();
-    let folder = Folder::new("asked");
-    let good = folder.options(&authority, "good");
-    let strange = folder.options(&Authority::new(), "strange");
+    let dir = Dir::new("asked");
+    let good = dir.options(&authority, "good");
+    let strange = dir.options(&Authority::new(), "strange");
     let tries = |verify: Verify, own: Option<&Options>| {
         let acceptor = Acceptor::new(&Options { verify, ..good.clone() }).unwrap().made;
         let mut theirs = own.cloned().unwrap_or_default();
@@ -222,8 +222,8 @@ fn certificates_are_asked_for_as_configured() {
 #[test]
 fn sessions_are_resumed_as_configured() {
     let authority = Authority::new();
-    let folder = Folder::new("resumed");
-    let mut options = folder.options(&authority, "both");
+    let dir = Dir::new("resumed");
+    let mut options = dir.options(&authority, "both");
     let connector = Connector::new(&options).unwrap().made;
     for (sessions, resumed) in
         [(Some(SessionLimits { entries: 10, seconds: 100 }), true), (None, false)]

@@ -97,7 +97,7 @@ fn consumer_groups_captured_in_several_steps_are_saved_whole() {
                     let owner = consumers[rng.below(consumers.len() as u64) as usize];
                     let delivered_ms = if owner.is_some() { n as i64 } else { 0 };
                     let pending = Pending { delivered_ms, deliveries: 1, owner };
-                    group.pend(StreamId::new(n, 0), pending);
+                    group.set_pending(StreamId::new(n, 0), pending);
                 }
             }
             stream.add_group(name, group);

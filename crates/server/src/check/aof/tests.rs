@@ -8,18 +8,18 @@ use ochre_rdb::{Dialect, RdbWriter};
 
 use super::run;
 use crate::check::Report;
-use crate::testing::scratch_folder;
+use crate::testing::scratch_dir;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
 /// A temporary directory, removed on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new() -> Self {
-        Self(scratch_folder("check-aof"))
+        Self(scratch_dir("check-aof"))
     }
 
     fn write(&self, name: &str, parts: &[&[u8]]) -> PathBuf {
@@ -29,7 +29,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(&self.0));
     }
@@ -45,19 +45,19 @@ fn tool(flags: &[&str], path: &Path, answer: &str) -> (bool, String) {
 
 #[test]
 fn a_valid_single_file_passes_and_wrong_arguments_fail() {
-    let folder = Folder::new();
-    let path = folder.write("a.aof", &[PING, MULTI, PING, EXEC]);
+    let dir = TempDir::new();
+    let path = dir.write("a.aof", &[PING, MULTI, PING, EXEC]);
     let (good, text) = tool(&[], &path, "");
     assert!(good && text.contains("Start checking Old-Style AOF"), "{text}");
     assert!(text.contains("size=57, ok_up_to=57, ok_up_to_line=13, diff=0"), "{text}");
-    assert!(!tool(&["--fix"], &folder.0.join("none"), "").0);
+    assert!(!tool(&["--fix"], &dir.0.join("none"), "").0);
     assert!(tool(&["--fox"], &path, "").1.starts_with("Usage: ochre-check-aof"));
     assert!(tool(&["--truncate-to-timestamp", "x"], &path, "").1.contains("Invalid timestamp"));
 }
 
 #[test]
 fn a_torn_tail_is_truncated_only_after_confirmation() {
-    let folder = Folder::new();
+    let dir = TempDir::new();
     for (parts, good_bytes) in [
         (&[PING, &PING[..9]][..], 14),
         (&[PING, MULTI, PING], 14),
@@ -66,7 +66,7 @@ fn a_torn_tail_is_truncated_only_after_confirmation() {
         (&[PING, EXEC], 14),
         (&[b"*1\r\n$4\r\nPI"], 0),
     ] {
-        let path = folder.write("a.aof", parts);
+        let path = dir.write("a.aof", parts);
         let before = fs::read(&path).unwrap();
         let (good, text) = tool(&[], &path, "");
         assert!(!good && text.contains("Use the --fix option"), "{text}");
@@ -83,14 +83,14 @@ fn a_torn_tail_is_truncated_only_after_confirmation() {
 
 #[test]
 fn only_the_last_file_of_a_manifest_is_repaired() {
-    let folder = Folder::new();
+    let dir = TempDir::new();
     let mut writer = RdbWriter::new(Vec::new(), Dialect::REDIS_7_2, true);
     let Ok(()) = writer.header(&[(b"aof-base", b"1")]);
     let Ok(base) = writer.finish();
-    folder.write("a.1.base.rdb", &[&base, PING]);
-    let first = folder.write("a.1.incr.aof", &[PING, &PING[..3]]);
-    let second = folder.write("a.2.incr.aof", &[PING, &PING[..3]]);
-    let manifest = folder.write(
+    dir.write("a.1.base.rdb", &[&base, PING]);
+    let first = dir.write("a.1.incr.aof", &[PING, &PING[..3]]);
+    let second = dir.write("a.2.incr.aof", &[PING, &PING[..3]]);
+    let manifest = dir.write(
         "a.manifest",
         &[
             b"file a.1.base.rdb seq 1 type b\n",
@@ -105,7 +105,7 @@ fn only_the_last_file_of_a_manifest_is_repaired() {
     let (good, text) = tool(&["--fix"], &manifest, "y\n");
     assert!(good && text.contains("All AOF files and manifest are valid"), "{text}");
     assert_eq!(fs::read(&second).unwrap(), PING);
-    folder.write("a.1.base.rdb", &[&base[..base.len() - 3]]);
+    dir.write("a.1.base.rdb", &[&base[..base.len() - 3]]);
     let (good, text) = tool(&["--fix"], &manifest, "y\n");
     assert!(!good && text.contains("RDB preamble of AOF file is not sane"), "{text}");
     fs::write(&manifest, "file a seq x\n").unwrap();
@@ -114,11 +114,11 @@ fn only_the_last_file_of_a_manifest_is_repaired() {
 
 #[test]
 fn an_aof_is_truncated_to_a_timestamp() {
-    let folder = Folder::new();
+    let dir = TempDir::new();
     let parts: [&[u8]; 7] =
         [b"#TS:100\r\n", PING, MULTI, b"#TS:200\r\n", PING, EXEC, b"#TS:300\r\n"];
     let cut = |time: &str| {
-        let path = folder.write("a.aof", &[&parts.concat(), PING]);
+        let path = dir.write("a.aof", &[&parts.concat(), PING]);
         let (good, text) = tool(&["--truncate-to-timestamp", time], &path, "");
         (good, fs::read(&path).unwrap().len(), text)
     };

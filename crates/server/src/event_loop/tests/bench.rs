@@ -2,7 +2,7 @@
 //!
 //! Each [`EventLoop`] has a thread that waits for orders. An order is one iteration, a takeover, or
 //! to go on after a stop. A thread can stop at any [`crate::testing::preemption_point`], as if it had lost its
-//! processor there. Only one thread runs at a time, so the same orders give the same result.
+//! CPU there. Only one thread runs at a time, so the same orders give the same result.
 //!
 //! A loop that would sleep in its poll makes no iteration. So a lost wake-up shows as a reply that
 //! never comes. A thread that blocks fails the test.
@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use ochre_config::{Config, Settings, Surroundings, parse};
+use ochre_config::{Config, Environment, Settings, parse};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -35,7 +35,7 @@ use crate::start::running::{self, Parts};
 use crate::testing::{STOP, Stop};
 
 /// Real time after which a thread that has not reported counts as blocked.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Rounds after which loops that do not come to rest fail the test.
 const ROUNDS_MAX: usize = 10_000;
 
@@ -128,7 +128,7 @@ fn obey(mut event_loop: EventLoop, orders: Receiver<Order>, reports: Sender<Repo
 impl Bench {
     /// Starts a server with `loops` event loops and no save points.
     pub(super) fn new(loops: usize) -> Self {
-        let mut config = Config::new(&Surroundings { cores: loops, folder: ".".into() });
+        let mut config = Config::new(&Environment { cores: loops, dir: ".".into() });
         let options = format!("io-threads {loops}\nsave \"\"\nenable-debug-command yes\n");
         parse::load(&mut config, options.as_bytes(), &Disk).unwrap();
         let settings = Settings::of(&config);
@@ -164,7 +164,7 @@ impl Bench {
         let others = self.locks() - self.threads[number].locks;
         let thread = &mut self.threads[number];
         thread.orders.send(order).unwrap();
-        let report = thread.reports.recv_timeout(PATIENCE).unwrap_or_else(|error| {
+        let report = thread.reports.recv_timeout(TIMEOUT).unwrap_or_else(|error| {
             panic!("thread {number} has blocked or failed: {error}, {:?}", self.instance.failure())
         });
         thread.is_stopped = report == Report::Stopped;
@@ -223,7 +223,7 @@ impl Bench {
     pub(super) fn settle_beside_stopped(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut is_quiet = true;
-            for index in 0..self.shared.intakes.len() {
+            for index in 0..self.shared.inboxes.len() {
                 self.take_over(index);
                 is_quiet &= self.step(self.owner(index), None) == Report::Asleep;
             }
@@ -261,7 +261,7 @@ impl Bench {
             end.set_nonblocking(true).unwrap();
         }
         let theirs = Socket::Unix(Arc::new(theirs.into()));
-        self.shared.intakes[event_loop].hand_over(Arrival { socket: theirs, guest: None });
+        self.shared.inboxes[event_loop].hand_over(Arrival { socket: theirs, guest: None });
         self.clients.insert(name.to_owned(), Client { socket, input: Vec::new() });
         self.connected += 1;
     }
@@ -274,7 +274,7 @@ impl Bench {
     /// Sends bytes, and runs nothing. New clients connect to the event loops in turn.
     pub(super) fn write(&mut self, name: &str, bytes: &[u8]) {
         if !self.clients.contains_key(name) {
-            self.connect(name, self.connected % self.shared.intakes.len());
+            self.connect(name, self.connected % self.shared.inboxes.len());
         }
         match self.clients.get_mut(name).unwrap().socket.write_all(bytes) {
             // The next read shows it.

@@ -18,7 +18,7 @@ fn three_clients() -> Bench {
 }
 
 /// G6: a GET waits behind a script, its client sends another command, and the loop's thread loses its
-/// processor until the script has ended.
+/// CPU until the script has ended.
 #[test]
 fn a_client_whose_thread_was_stopped_gets_all_replies() {
     at_each_point(|point| {

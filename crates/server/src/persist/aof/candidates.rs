@@ -93,7 +93,7 @@ pub(crate) struct Scan {
 
 /// Scans all AOF files, looking for the recovery point `until`.
 pub(crate) fn scan(
-    folder: &Path,
+    dir: &Path,
     manifest: &Manifest,
     until: Option<&Until>,
 ) -> Result<Scan, ScanError> {
@@ -105,7 +105,7 @@ pub(crate) fn scan(
         commands_to_good: 0,
     };
     for (at, entry) in manifest.files().enumerate() {
-        let path = folder.join(&entry.name);
+        let path = dir.join(&entry.name);
         scanner.file(at, &entry.name, &path).map_err(|fault| ScanError { path, fault })?;
     }
     Ok(scanner.scan)
@@ -365,7 +365,7 @@ fn shown(walk: &Walk<File>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::scratch_folder;
+    use crate::testing::scratch_dir;
     use ochre_aof::manifest::{Entry, Part};
 
     fn request(words: &[&str]) -> String {
@@ -378,7 +378,7 @@ mod tests {
 
     #[test]
     fn large_deletions_are_listed_as_recovery_points() {
-        let folder = scratch_folder("candidates");
+        let dir = scratch_dir("candidates");
         let name = "a.aof.1.incr.aof";
         let mut text = format!("#TS:100\r\n{}", request(&["SELECT", "0"]));
         for n in 0..150 {
@@ -393,29 +393,29 @@ mod tests {
         text.push_str("#TS:300\r\n");
         let flush = text.len() as u64;
         text.push_str(&request(&["FLUSHALL"]));
-        std::fs::write(folder.join(name), &text).unwrap();
+        std::fs::write(dir.join(name), &text).unwrap();
         let entry = Entry { name: name.to_owned(), seq: 1, part: Part::Increment };
         let manifest = Manifest { increments: vec![entry], ..Manifest::default() };
-        let look = |until: &str| {
+        let poll = |until: &str| {
             let until = Until::parse(until).unwrap();
-            let scan = scan(&folder, &manifest, Some(&until)).unwrap();
+            let scan = scan(&dir, &manifest, Some(&until)).unwrap();
             until.choose(&scan).map(|place| place.offset)
         };
-        let all = scan(&folder, &manifest, None).unwrap().candidates;
+        let all = scan(&dir, &manifest, None).unwrap().candidates;
         let listed: Vec<(u64, Option<i64>)> =
             all.iter().map(|found| (found.place.offset, found.time_s)).collect();
         assert_eq!(listed, [(first + 9, Some(200)), (flush, Some(300))]);
         assert!(all[0].what.starts_with("UNLINK k0: 120 keys"), "{}", all[0].what);
         assert!(all[1].what.starts_with("FLUSHALL of about 30 keys"), "{}", all[1].what);
-        assert_eq!(look("before:flushall").unwrap(), flush);
-        assert_eq!(look("before:UNLINK k7").unwrap(), first + 9, "a transaction is left out whole");
-        assert_eq!(look("time:150").unwrap(), first);
-        assert_eq!(look("time:250").unwrap(), flush - 9);
-        assert_eq!(look(&format!("offset:{name}:{}", flush - 20)).unwrap(), first + 9);
-        assert_eq!(look(&format!("offset:{name}:{flush}")).unwrap(), flush);
+        assert_eq!(poll("before:flushall").unwrap(), flush);
+        assert_eq!(poll("before:UNLINK k7").unwrap(), first + 9, "a transaction is left out whole");
+        assert_eq!(poll("time:150").unwrap(), first);
+        assert_eq!(poll("time:250").unwrap(), flush - 9);
+        assert_eq!(poll(&format!("offset:{name}:{}", flush - 20)).unwrap(), first + 9);
+        assert_eq!(poll(&format!("offset:{name}:{flush}")).unwrap(), flush);
         for refused in ["time:300", "before:GET", "offset:b:0", &format!("offset:{name}:99999")] {
-            assert!(look(refused).is_err(), "{refused}");
+            assert!(poll(refused).is_err(), "{refused}");
         }
-        drop(std::fs::remove_dir_all(folder));
+        drop(std::fs::remove_dir_all(dir));
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// The configured directory, with an empty manifest. No file is touched.
     pub(crate) fn of(settings: &Settings) -> Self {
-        let path = settings.append_folder.clone();
+        let path = settings.append_dir.clone();
         Self { path, stem: settings.append_name.clone(), manifest: Manifest::default() }
     }
 
@@ -205,8 +205,8 @@ pub(super) fn read_manifest(path: &Path) -> Result<Manifest, ManifestError> {
 
 /// File sizes in manifest order. A missing file counts as one byte, so that loading runs and
 /// reports it.
-pub(super) fn sizes(folder: &Path, manifest: &Manifest) -> io::Result<Vec<u64>> {
-    let bytes = |entry: &Entry| match disk::metadata(&folder.join(&entry.name)) {
+pub(super) fn sizes(dir: &Path, manifest: &Manifest) -> io::Result<Vec<u64>> {
+    let bytes = |entry: &Entry| match disk::metadata(&dir.join(&entry.name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(1),
         other => Ok(other?.bytes),
     };

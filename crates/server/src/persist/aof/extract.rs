@@ -236,19 +236,19 @@ impl Later {
 
 struct Extractor<'a> {
     engine: &'static Engine,
-    folder: &'a Path,
+    dir: &'a Path,
     manifest: &'a Manifest,
     /// The AOF records of the mass deletion, in order.
     marks: &'a [Range<Position>],
     later: Later,
 }
 
-/// Prints the deleted keys from the files retained in `folder`. The engine must be empty.
-pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), ExtractError> {
-    let deletion = read_about(folder).map_err(ExtractError::Gone)?;
+/// Prints the deleted keys from the files retained in `dir`. The engine must be empty.
+pub(crate) fn run(engine: &'static Engine, dir: &Path) -> Result<(), ExtractError> {
+    let deletion = read_about(dir).map_err(ExtractError::Gone)?;
     // The manifest is read last, so that it has the file of every mark.
-    let records = read_marks(folder)?;
-    let manifest = read_manifest(&folder.join(MANIFEST))?;
+    let records = read_marks(dir)?;
+    let manifest = read_manifest(&dir.join(MANIFEST))?;
     let mut marks = Vec::new();
     for (name, record) in records {
         let Some(file) = manifest.increments.iter().position(|entry| entry.name == name) else {
@@ -264,10 +264,10 @@ pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), ExtractE
         offset: first.start.offset,
     });
     let settings = &engine.settings();
-    read_all(engine, folder, &manifest, settings, &|| engine.host.now(), until.as_ref())?;
+    read_all(engine, dir, &manifest, settings, &|| engine.host.now(), until.as_ref())?;
 
     let mut extractor =
-        Extractor { engine, folder, manifest: &manifest, marks: &marks, later: Later::default() };
+        Extractor { engine, dir, manifest: &manifest, marks: &marks, later: Later::default() };
     let out = &mut BufWriter::new(io::stdout().lock());
     if let Some(first) = marks.first() {
         extractor.later = extractor.read_later(first.start)?;
@@ -296,7 +296,7 @@ impl Extractor<'_> {
                 continue;
             }
 
-            let path = self.folder.join(&entry.name);
+            let path = self.dir.join(&entry.name);
             let stop = if file == span.end.file { span.end.offset } else { u64::MAX };
             // Each file is read from its start, because an earlier SELECT names the database.
             let end = read_file(&path, stop, |offset, db, args| {

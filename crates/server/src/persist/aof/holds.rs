@@ -56,16 +56,16 @@ pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Opti
     if settings.backup.recovery_hold_s == 0 {
         return None;
     }
-    let folder = settings.dir.join(PARENT).join(format!("{}{}", stem(settings), deletion.id));
+    let dir = settings.dir.join(PARENT).join(format!("{}{}", stem(settings), deletion.id));
     if aof.is_on() {
-        return Some(Hold { folder, snapshot_s: None, is_exact: true });
+        return Some(Hold { dir, snapshot_s: None, is_exact: true });
     }
     let snapshot = disk::metadata(&settings.dbfilename).ok()?;
     // A snapshot cannot tell which keys a DEL has removed.
     if deletion.verb == Verb::Del {
         return None;
     }
-    let hold = Hold { folder, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
+    let hold = Hold { dir, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
     if let Err(error) = hold_snapshot(&settings.dbfilename, deletion, &hold) {
         give_up(&hold, &error);
         return None;
@@ -76,18 +76,18 @@ pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Opti
 /// Creates the files that can undo a deletion, with the snapshot in `path` as their base.
 fn hold_snapshot(path: &Path, deletion: &Deletion, hold: &Hold) -> io::Result<()> {
     let base = Entry { name: "snapshot.rdb".into(), seq: 1, part: Part::Base };
-    create_folder(&hold.folder)?;
-    disk::link(path, &hold.folder.join(&base.name))?;
-    write_manifest(&hold.folder, &Manifest { base: Some(base), ..Manifest::default() })?;
+    create_dir(&hold.dir)?;
+    disk::link(path, &hold.dir.join(&base.name))?;
+    write_manifest(&hold.dir, &Manifest { base: Some(base), ..Manifest::default() })?;
     // This file comes last: a start takes it as proof that the hold is whole.
-    disk::replace(&hold.folder.join(ABOUT), about(deletion, hold).as_bytes())
+    disk::replace(&hold.dir.join(ABOUT), about(deletion, hold).as_bytes())
 }
 
-fn create_folder(folder: &Path) -> io::Result<()> {
-    if let Some(parent) = folder.parent() {
+fn create_dir(dir: &Path) -> io::Result<()> {
+    if let Some(parent) = dir.parent() {
         disk::create_directory(parent)?;
     }
-    disk::create_directory(folder)
+    disk::create_directory(dir)
 }
 
 /// Records where the records of mass deletions will lie in the incremental file `name`. `directory`
@@ -100,7 +100,7 @@ pub(super) fn mark(engine: &Engine, directory: Option<&Directory>, name: &str, m
         let Some(deletion @ Deletion { hold: Some(hold), .. }) = &deletion else { continue };
         let lines = String::from_iter(records.iter().map(|(_, record)| mark_line(name, record)));
         let noted = match directory {
-            Some(directory) => add_marks(directory, &hold.folder, &lines, &about(deletion, hold)),
+            Some(directory) => add_marks(directory, &hold.dir, &lines, &about(deletion, hold)),
             None => Err(io::Error::other("the AOF is still being written")),
         };
         if let Err(error) = noted {
@@ -116,22 +116,22 @@ fn mark_line(name: &str, record: &Range<u64>) -> String {
 
 /// Durably stores the positions of a deletion's AOF records. The first call creates the directory
 /// of retained files.
-fn add_marks(directory: &Directory, folder: &Path, lines: &str, about: &str) -> io::Result<()> {
-    if disk::may_exist(folder) {
-        let marks = File::open_log(&folder.join(MARKS))?;
+fn add_marks(directory: &Directory, dir: &Path, lines: &str, about: &str) -> io::Result<()> {
+    if disk::may_exist(dir) {
+        let marks = File::open_log(&dir.join(MARKS))?;
         (&marks).write_all(lines.as_bytes())?;
         marks.sync()?;
         // Only the figures have changed, and they are not worth a sync.
-        return (&File::open_log(&folder.join(ABOUT))?).write_all(about.as_bytes());
+        return (&File::open_log(&dir.join(ABOUT))?).write_all(about.as_bytes());
     }
-    create_folder(folder)?;
+    create_dir(dir)?;
     let manifest = Manifest { history: Vec::new(), ..directory.manifest.clone() };
     for entry in manifest.files() {
-        link(directory, folder, entry)?;
+        link(directory, dir, entry)?;
     }
-    write_manifest(folder, &manifest)?;
-    disk::replace(&folder.join(MARKS), lines.as_bytes())?;
-    disk::replace(&folder.join(ABOUT), about.as_bytes())
+    write_manifest(dir, &manifest)?;
+    disk::replace(&dir.join(MARKS), lines.as_bytes())?;
+    disk::replace(&dir.join(ABOUT), about.as_bytes())
 }
 
 /// Reads the lines of a file that is appended to, without the tail that a power cut has torn.
@@ -144,8 +144,8 @@ fn read_whole_lines(path: &Path) -> io::Result<String> {
 }
 
 /// Reads the file name and byte range of each AOF record of a deletion, in order.
-pub(super) fn read_marks(folder: &Path) -> io::Result<Vec<(String, Range<u64>)>> {
-    let text = match read_whole_lines(&folder.join(MARKS)) {
+pub(super) fn read_marks(dir: &Path) -> io::Result<Vec<(String, Range<u64>)>> {
+    let text = match read_whole_lines(&dir.join(MARKS)) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         other => other?,
     };
@@ -158,16 +158,16 @@ pub(super) fn read_marks(folder: &Path) -> io::Result<Vec<(String, Range<u64>)>>
     text.lines().map(|line| parse(line).ok_or_else(|| invalid(line))).collect()
 }
 
-fn inode_of(folder: &Path, entry: &Entry) -> Option<u64> {
-    disk::metadata(&folder.join(&entry.name)).ok().map(|file| file.inode)
+fn inode_of(dir: &Path, entry: &Entry) -> Option<u64> {
+    disk::metadata(&dir.join(&entry.name)).ok().map(|file| file.inode)
 }
 
-fn link(directory: &Directory, folder: &Path, entry: &Entry) -> io::Result<()> {
-    disk::link(&directory.path.join(&entry.name), &folder.join(&entry.name))
+fn link(directory: &Directory, dir: &Path, entry: &Entry) -> io::Result<()> {
+    disk::link(&directory.path.join(&entry.name), &dir.join(&entry.name))
 }
 
-fn write_manifest(folder: &Path, manifest: &Manifest) -> io::Result<()> {
-    disk::replace(&folder.join(MANIFEST), manifest.to_string().as_bytes())
+fn write_manifest(dir: &Path, manifest: &Manifest) -> io::Result<()> {
+    disk::replace(&dir.join(MANIFEST), manifest.to_string().as_bytes())
 }
 
 /// The text of the file `about`.
@@ -187,14 +187,14 @@ fn about(deletion: &Deletion, hold: &Hold) -> String {
     )
 }
 
-/// Reads the deletion that the files in `folder` can undo. Fails with "not found" if the directory
+/// Reads the deletion that the files in `dir` can undo. Fails with "not found" if the directory
 /// is incomplete.
-pub(super) fn read_about(folder: &Path) -> io::Result<Deletion> {
-    let text = read_whole_lines(&folder.join(ABOUT))?;
-    parse_about(folder, &text).ok_or_else(|| io::Error::other("its file 'about' is invalid"))
+pub(super) fn read_about(dir: &Path) -> io::Result<Deletion> {
+    let text = read_whole_lines(&dir.join(ABOUT))?;
+    parse_about(dir, &text).ok_or_else(|| io::Error::other("its file 'about' is invalid"))
 }
 
-fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
+fn parse_about(dir: &Path, text: &str) -> Option<Deletion> {
     let fields = BTreeMap::from_iter(text.lines().filter_map(|line| line.split_once(' ')));
     let word = |name| fields.get(name).map(|value| (*value).to_owned());
     let number = |name| fields.get(name)?.parse::<u64>().ok();
@@ -209,7 +209,7 @@ fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
         example: word("example")?,
         who: Who { user: word("user")?, addr: word("addr")?, name: word("name")? },
         memory: number("memory")?,
-        hold: Some(Hold { folder: folder.to_owned(), snapshot_s, is_exact: false }),
+        hold: Some(Hold { dir: dir.to_owned(), snapshot_s, is_exact: false }),
         ..Deletion::default()
     })
 }
@@ -219,17 +219,17 @@ fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
 pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
     let stem = stem(settings);
     let mut deletions = Vec::new();
-    for folder in paths_in(&settings.dir.join(PARENT)) {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    for dir in paths_in(&settings.dir.join(PARENT)) {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
         if name.strip_prefix(&stem).is_none_or(|id| id.parse::<u64>().is_err()) {
             continue;
         }
-        let shown = settings.shown(&folder);
-        match take_up_one(&folder) {
+        let shown = settings.shown(&dir);
+        match take_up_one(&dir) {
             Ok(Some(deletion)) => deletions.push(deletion),
             Ok(None) => {
                 log::notice(&format!("Removing {shown}: it was released, or nothing was deleted"));
-                remove(&folder);
+                remove(&dir);
             }
             Err(error) => log::warning(&format!(
                 "The deletion that {shown} is held for cannot be undone: {}. The files stay until \
@@ -242,17 +242,17 @@ pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
     follow(&aof.state(), engine);
 }
 
-/// Reads the deletion retained in `folder`, and forgets its records that are missing from the
+/// Reads the deletion retained in `dir`, and forgets its records that are missing from the
 /// files. Returns `None` if the directory is incomplete, or if the deletion has not reached the
 /// disk.
-fn take_up_one(folder: &Path) -> io::Result<Option<Deletion>> {
-    let deletion = match read_about(folder) {
+fn take_up_one(dir: &Path) -> io::Result<Option<Deletion>> {
+    let deletion = match read_about(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
     let mut lines = String::new();
-    for (name, record) in read_marks(folder)? {
-        if record.end <= disk::metadata(&folder.join(&name))?.bytes {
+    for (name, record) in read_marks(dir)? {
+        if record.end <= disk::metadata(&dir.join(&name))?.bytes {
             lines.push_str(&mark_line(&name, &record));
             continue;
         }
@@ -260,15 +260,15 @@ fn take_up_one(folder: &Path) -> io::Result<Option<Deletion>> {
             return Ok(None);
         }
         // Other records are about to take the place of the lost ones.
-        disk::replace(&folder.join(MARKS), lines.as_bytes())?;
+        disk::replace(&dir.join(MARKS), lines.as_bytes())?;
         break;
     }
     Ok(Some(deletion))
 }
 
 /// The paths in a directory; none if it cannot be read.
-fn paths_in(folder: &Path) -> Vec<PathBuf> {
-    disk::list(folder).into_iter().flatten().map(|name| folder.join(name)).collect()
+fn paths_in(dir: &Path) -> Vec<PathBuf> {
+    disk::list(dir).into_iter().flatten().map(|name| dir.join(name)).collect()
 }
 
 fn held(engine: &Engine) -> Vec<(Deletion, Hold)> {
@@ -284,7 +284,7 @@ fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
 pub(super) fn follow(state: &State, engine: &Engine) {
     for (deletion, hold) in held(engine).into_iter().filter(|(_, hold)| hold.snapshot_s.is_none()) {
         // The first mark creates the directory, with all files that exist by then.
-        let is_exact = !disk::may_exist(&hold.folder) || extend(state, &hold.folder).is_some();
+        let is_exact = !disk::may_exist(&hold.dir) || extend(state, &hold.dir).is_some();
         let mut deletions = engine.past.deletions.lock();
         if let Some(hold) = deletions.find(deletion.id).and_then(|it| it.hold.as_mut()) {
             hold.is_exact = is_exact;
@@ -292,29 +292,29 @@ pub(super) fn follow(state: &State, engine: &Engine) {
     }
 }
 
-/// Links missing incremental files into the retained directory `folder`. Returns `None` if that
+/// Links missing incremental files into the retained directory `dir`. Returns `None` if that
 /// fails, or if the running AOF does not continue the retained files.
-fn extend(state: &State, folder: &Path) -> Option<()> {
+fn extend(state: &State, dir: &Path) -> Option<()> {
     if state.phase != Phase::Complete {
         return None;
     }
     let directory = &state.directory;
-    let mut manifest = read_manifest(&folder.join(MANIFEST)).ok()?;
+    let mut manifest = read_manifest(&dir.join(MANIFEST)).ok()?;
     // Files are compared by inode, because a new AOF may use the same names again.
-    let last = inode_of(folder, manifest.increments.last()?)?;
+    let last = inode_of(dir, manifest.increments.last()?)?;
     let live = &directory.manifest.increments;
     let known = live.iter().position(|entry| inode_of(&directory.path, entry) == Some(last))?;
     for entry in &live[known + 1..] {
-        link(directory, folder, entry).ok()?;
+        link(directory, dir, entry).ok()?;
         manifest.increments.push(entry.clone());
-        write_manifest(folder, &manifest).ok()?;
+        write_manifest(dir, &manifest).ok()?;
     }
     Some(())
 }
 
 /// Removes the files retained for deletions when they expire or the disk lacks room. Runs once a
 /// second.
-pub(crate) fn tend(engine: &Engine, aof: &Aof) {
+pub(crate) fn remove_expired(engine: &Engine, aof: &Aof) {
     /// Time after which the AOF must have written a deletion's record, in seconds.
     const MARKED_AFTER_S: i64 = 60;
     loop {
@@ -322,7 +322,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
         let trimmed = engine.past.deletions.lock().trim();
         let Some(deletion) = trimmed else { break };
         if let Some(hold) = deletion.hold {
-            remove(&hold.folder);
+            remove(&hold.dir);
         }
     }
     let holds = held(engine);
@@ -337,7 +337,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     for (deletion, hold) in holds {
         let age_s = now_s - deletion.last_s;
         let has_expired = age_s >= runtime.settings.backup.recovery_hold_s && !deletion.is_busy();
-        let is_over = has_expired || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.folder));
+        let is_over = has_expired || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.dir));
         if is_over && release(engine, deletion.id) {
             continue;
         }
@@ -345,7 +345,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     }
     // One hold is released at a time. The next call measures the free space again.
     if let Some((oldest, _)) = kept.first()
-        && lacks_space(&runtime.settings, kept.iter().map(|(_, hold)| &hold.folder))
+        && lacks_space(&runtime.settings, kept.iter().map(|(_, hold)| &hold.dir))
     {
         release(engine, oldest.id);
         let what = oldest.summary();
@@ -358,7 +358,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
 /// Removes the files retained to undo a deletion. Returns false if none are retained any more.
 fn release(engine: &Engine, id: u64) -> bool {
     let Some(hold) = take_hold(engine, id) else { return false };
-    remove(&hold.folder);
+    remove(&hold.dir);
     true
 }
 
@@ -366,9 +366,9 @@ fn release(engine: &Engine, id: u64) -> bool {
 /// files.
 fn lacks_space<'p>(settings: &Settings, holds: impl Iterator<Item = &'p PathBuf>) -> bool {
     let size = |path: PathBuf| disk::metadata(&path).ok().map(|file| (file.inode, file.bytes));
-    let live = paths_in(&settings.append_folder).into_iter().chain([settings.dbfilename.clone()]);
+    let live = paths_in(&settings.append_dir).into_iter().chain([settings.dbfilename.clone()]);
     let live = BTreeMap::from_iter(live.filter_map(size));
-    let held = BTreeMap::from_iter(holds.flat_map(|folder| paths_in(folder)).filter_map(size));
+    let held = BTreeMap::from_iter(holds.flat_map(|dir| paths_in(dir)).filter_map(size));
     // A held file takes space of its own only once the server has replaced it.
     let extra: u64 =
         held.iter().filter(|(inode, _)| !live.contains_key(inode)).map(|it| it.1).sum();
@@ -382,19 +382,19 @@ fn give_up(hold: &Hold, error: &io::Error) {
         "A mass deletion cannot be undone: holding its files failed: {}",
         reason(error)
     ));
-    remove(&hold.folder);
+    remove(&hold.dir);
 }
 
 /// Removes a directory of AOF files that are no longer needed for an undo.
-pub(crate) fn remove(folder: &Path) {
+pub(crate) fn remove(dir: &Path) {
     // `about` is removed first and durably, so that a partly removed hold never looks whole.
-    let ended = match disk::remove(&folder.join(ABOUT)) {
+    let ended = match disk::remove(&dir.join(ABOUT)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => disk::sync_directory(folder),
+        _ => disk::sync_directory(dir),
     };
-    match ended.and_then(|()| disk::remove_directory(folder)) {
+    match ended.and_then(|()| disk::remove_directory(dir)) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            log::warning(&format!("Cannot remove {}: {}", folder.display(), reason(&error)));
+            log::warning(&format!("Cannot remove {}: {}", dir.display(), reason(&error)));
         }
         _ => {}
     }

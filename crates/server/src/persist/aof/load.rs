@@ -48,19 +48,19 @@ struct Source<'a> {
 /// Loads the files of a manifest, and returns the verdict on each.
 pub(crate) fn read_all(
     engine: &'static Engine,
-    folder: &Path,
+    dir: &Path,
     manifest: &Manifest,
     settings: &Settings,
     now: &dyn Fn() -> Now,
     until: Option<&RecoveryPoint>,
 ) -> Result<Vec<Verdict>, AofError> {
     let began = now();
-    let sizes = sizes(folder, manifest)?;
+    let sizes = sizes(dir, manifest)?;
     let mut verdicts = Vec::new();
 
     for (at, entry) in manifest.files().enumerate() {
         let source = Source {
-            path: folder.join(&entry.name),
+            path: dir.join(&entry.name),
             name: &entry.name,
             bytes: sizes[at],
             before: sizes[..at].iter().sum(),

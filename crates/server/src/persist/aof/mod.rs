@@ -65,7 +65,7 @@ const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// Duration from which a background fsync counts in `aof_delayed_fsync`, in milliseconds.
 const DELAYED_MS: i64 = 2000;
 /// Minimum interval between log messages about the same failure, in seconds.
-const COMPLAIN_EVERY_S: i64 = 30;
+const WARN_INTERVAL_S: i64 = 30;
 
 /// A token that shows an attempt to flush the log to the AOF, if it is on. Sending a connection's
 /// output requires a fresh token, so no reply overtakes that flush (G4).
@@ -107,7 +107,7 @@ struct State {
     other_bytes: u64,
     /// Total AOF size after the last rewrite, in bytes.
     base_bytes: u64,
-    complained_s: i64,
+    warned_s: i64,
 }
 
 impl State {
@@ -177,8 +177,8 @@ impl State {
             }
             Failure::Write(error) => {
                 let now_s = engine.host.now().steady_ms / 1000;
-                if now_s - self.complained_s >= COMPLAIN_EVERY_S {
-                    self.complained_s = now_s;
+                if now_s - self.warned_s >= WARN_INTERVAL_S {
+                    self.warned_s = now_s;
                     log::warning(&format!("Error writing to the AOF file: {why}"));
                 }
                 engine.saves.aof_fails(&why);
@@ -235,7 +235,7 @@ impl Aof {
 
     /// Writes new log data, and fsyncs under `always`. All output that exists now may then be sent.
     #[inline]
-    pub(crate) fn secure(&self, engine: &Engine, settings: &Settings) -> FlushAttempted {
+    pub(crate) fn flush(&self, engine: &Engine, settings: &Settings) -> FlushAttempted {
         if self.is_on() {
             self.write(engine, settings);
         }

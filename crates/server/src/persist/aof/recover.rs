@@ -35,10 +35,10 @@ pub(crate) enum RecoverError {
          offset:<file>:<bytes> or before:<COMMAND [argument ...]>"
     )]
     InvalidTarget(String),
-    #[error("Cannot recover from {folder}: it has no AOF manifest")]
-    NoManifest { folder: PathBuf },
-    #[error("Cannot recover from {folder}: {error}")]
-    Copy { folder: PathBuf, error: AofError },
+    #[error("Cannot recover from {dir}: it has no AOF manifest")]
+    NoManifest { dir: PathBuf },
+    #[error("Cannot recover from {dir}: {error}")]
+    Copy { dir: PathBuf, error: AofError },
     #[error("{path}: {error}")]
     Manifest { path: String, error: ManifestError },
     #[error(transparent)]
@@ -87,31 +87,31 @@ pub(crate) struct Recovery {
     pub(crate) from: Option<PathBuf>,
 }
 
-/// Loads the AOF in `folder` without changing it. Stops at `until`, or else before the deletion for
+/// Loads the AOF in `dir` without changing it. Stops at `until`, or else before the deletion for
 /// which the files were retained, or else at the end.
 pub(crate) fn load_copy(
     engine: &'static Engine,
-    folder: &Path,
+    dir: &Path,
     until: Option<&Until>,
 ) -> Result<(), RecoverError> {
-    let failed = |error| RecoverError::Copy { folder: folder.to_owned(), error };
+    let failed = |error| RecoverError::Copy { dir: dir.to_owned(), error };
     let io_failed = |error| failed(AofError::Io(error));
-    let names = ochre_disk::list(folder).map_err(io_failed)?;
-    let mut paths = names.iter().map(|name| folder.join(name));
+    let names = ochre_disk::list(dir).map_err(io_failed)?;
+    let mut paths = names.iter().map(|name| dir.join(name));
     let Some(path) = paths.find(|path| path.extension() == Some("manifest".as_ref())) else {
-        return Err(RecoverError::NoManifest { folder: folder.to_owned() });
+        return Err(RecoverError::NoManifest { dir: dir.to_owned() });
     };
     let manifest = read_manifest(&path).map_err(|error| failed(error.into()))?;
 
     // If the directory is a hold, its first mark is the start of the deletion.
-    let first_mark = holds::read_marks(folder).map_err(io_failed)?.into_iter().next();
+    let first_mark = holds::read_marks(dir).map_err(io_failed)?.into_iter().next();
     let deletion = first_mark.map(|(file, record)| Until::Offset { file, offset: record.start });
     let point = match until.or(deletion.as_ref()) {
-        Some(until) => Some(until.find(folder, &manifest)?),
+        Some(until) => Some(until.find(dir, &manifest)?),
         None => None,
     };
     let settings = &engine.settings();
-    read_all(engine, folder, &manifest, settings, &|| engine.host.now(), point.as_ref())
+    read_all(engine, dir, &manifest, settings, &|| engine.host.now(), point.as_ref())
         .map_err(failed)?;
     Ok(())
 }
@@ -167,10 +167,10 @@ impl Until {
     /// Scans the AOF for the target's position.
     pub(super) fn find(
         &self,
-        folder: &Path,
+        dir: &Path,
         manifest: &Manifest,
     ) -> Result<RecoveryPoint, RecoverError> {
-        let scan = candidates::scan(folder, manifest, Some(self))?;
+        let scan = candidates::scan(dir, manifest, Some(self))?;
         self.choose(&scan)
     }
 
@@ -204,7 +204,7 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
         path: settings.shown(&path).to_string(),
         error,
     })?;
-    let scan = candidates::scan(&settings.append_folder, &manifest, until)?;
+    let scan = candidates::scan(&settings.append_dir, &manifest, until)?;
 
     let mut text = String::new();
     if let Some(written_s) = scan.base_written_s {

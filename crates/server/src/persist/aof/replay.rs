@@ -34,7 +34,7 @@ use crate::persist::load::Pace;
 /// Maximum replay threads. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;
 /// Commands between checks of the clock.
-const LOOK_EVERY: u64 = 256;
+const POLL_EVERY: u64 = 256;
 /// Argument count that needs no allocation.
 const FEW: usize = 8;
 
@@ -65,7 +65,7 @@ pub(super) fn workers(engine: &Engine) -> usize {
     if engine.blocked_clients() > 0 {
         return 1;
     }
-    thread::processors().min(WORKERS_MAX)
+    thread::cpus().min(WORKERS_MAX)
 }
 
 /// Replays a file's commands, on worker threads if more than one is allowed.
@@ -107,7 +107,7 @@ fn run_here<R: Read>(
             })?;
             engine.loading.reached(before + walk.end());
             pace.after_key()?;
-            pace.look(|| engine.stats(0).total_commands)?;
+            pace.poll(|| engine.stats(0).total_commands)?;
         } else if let Some(end) = end(step, &walk) {
             return end;
         }
@@ -148,11 +148,11 @@ fn route_all<R: Read>(
         if pace.waits() {
             router.settle()?;
             pace.after_key()?;
-        } else if count % LOOK_EVERY != 0 {
+        } else if count % POLL_EVERY != 0 {
             continue;
         }
         engine.loading.reached(before + walk.end());
-        pace.look(|| count)?;
+        pace.poll(|| count)?;
     }
 }
 

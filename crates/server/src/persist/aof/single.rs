@@ -1,6 +1,6 @@
 //! Takes over the single-file AOF of Redis 6: it becomes the base file in the AOF directory.
 //!
-//! The steps are: write a manifest, move the file, leave the [`SIGNPOST`] in its place. A start after
+//! The steps are: write a manifest, move the file, leave the [`PLACEHOLDER`] in its place. A start after
 //! a crash completes the move.
 
 use std::io;
@@ -16,7 +16,7 @@ use crate::process::{log, reason};
 
 /// The placeholder left in place of a single-file AOF: one unknown command. Redis 6 does not read
 /// the AOF directory, and would start empty. This command makes it stop with a log message instead.
-const SIGNPOST: &[u8] =
+const PLACEHOLDER: &[u8] =
     b"*1\r\n$73\r\nThe data has moved to the AOF directory. See \"Going back\" in Ochre's docs\r\n";
 
 /// The reason that a single-file AOF was not taken over.
@@ -38,16 +38,16 @@ pub(super) fn path(settings: &Settings) -> PathBuf {
 
 /// Whether the directory's base file is a single-file AOF that Ochre has taken over.
 pub(super) fn is_base(directory: &Directory, settings: &Settings) -> bool {
-    is_listed(directory) && is_signpost(&path(settings))
+    is_listed(directory) && is_placeholder(&path(settings))
 }
 
 fn is_listed(directory: &Directory) -> bool {
     directory.manifest.base.as_ref().is_some_and(|base| base.name == directory.stem)
 }
 
-fn is_signpost(path: &Path) -> bool {
-    disk::metadata(path).is_ok_and(|file| file.bytes == SIGNPOST.len() as u64)
-        && disk::read(path).is_ok_and(|bytes| bytes == SIGNPOST)
+fn is_placeholder(path: &Path) -> bool {
+    disk::metadata(path).is_ok_and(|file| file.bytes == PLACEHOLDER.len() as u64)
+        && disk::read(path).is_ok_and(|bytes| bytes == PLACEHOLDER)
 }
 
 /// Takes over the single file, if there is one. The directory has no manifest.
@@ -56,7 +56,7 @@ pub(super) fn take_over(
     settings: &Settings,
 ) -> Result<(), TakeOverError> {
     let old = path(settings);
-    if is_signpost(&old) {
+    if is_placeholder(&old) {
         return Err(TakeOverError::Moved { file: old, directory: directory.path.clone() });
     }
     if !disk::may_exist(&old) || disk::metadata(&old)?.is_directory {
@@ -80,7 +80,7 @@ pub(super) fn complete_take_over(
 ) -> Result<(), TakeOverError> {
     let old = path(settings);
     let moved = directory.path.join(&directory.stem);
-    if old == moved || !disk::may_exist(&old) || is_signpost(&old) {
+    if old == moved || !disk::may_exist(&old) || is_placeholder(&old) {
         return Ok(());
     }
     if is_listed(directory) && !disk::may_exist(&moved) {
@@ -104,5 +104,5 @@ fn move_file(directory: &Directory, old: &Path) -> io::Result<()> {
         return Ok(());
     }
     disk::move_file(old, &moved)?;
-    disk::replace(old, SIGNPOST)
+    disk::replace(old, PLACEHOLDER)
 }

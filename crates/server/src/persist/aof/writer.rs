@@ -64,7 +64,7 @@ pub(super) struct Writer {
     pub(super) synced: Progress,
     sealer: Sealer,
     /// Commands were synced, and no checksum line of the AOF records that yet.
-    owes_sync_note: bool,
+    needs_sync_note: bool,
     /// The replication epoch of the last position recorded in the AOF; `None` if the next write
     /// must record its position.
     noted_epoch: Option<u64>,
@@ -91,7 +91,7 @@ impl Writer {
             written: Progress::default(),
             synced: Progress::default(),
             sealer: Sealer::default(),
-            owes_sync_note: false,
+            needs_sync_note: false,
             noted_epoch: None,
             noted_s: 0,
             select: Vec::new(),
@@ -210,14 +210,14 @@ impl Writer {
     /// Prepares a checksum line without commands, if the file does not record the last sync yet.
     /// Startup can then distinguish damage in synced bytes from a torn write.
     pub(super) fn prepare_sync_note(&mut self) {
-        if self.owes_sync_note && self.part.is_empty() {
+        if self.needs_sync_note && self.part.is_empty() {
             self.seal(&Insert::default());
         }
     }
 
     fn seal(&mut self, insert: &Insert) -> usize {
         let unsynced = self.written.bytes - self.synced.bytes;
-        let is_news = std::mem::take(&mut self.owes_sync_note);
+        let is_news = std::mem::take(&mut self.needs_sync_note);
         self.sealer.seal_around(&mut self.part, insert, is_news.then_some(unsynced))
     }
 
@@ -299,7 +299,7 @@ impl Writer {
     pub(super) fn confirm(&mut self, reached: Progress) {
         debug_assert!(reached.bytes <= self.written.bytes);
         if reached.bytes > self.synced.bytes {
-            self.owes_sync_note |= reached.offset > self.synced.offset;
+            self.needs_sync_note |= reached.offset > self.synced.offset;
             self.synced = reached;
         }
     }

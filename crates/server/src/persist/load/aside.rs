@@ -12,14 +12,14 @@ use ochre_types::module::ModuleAux;
 
 /// A temporary keyspace for `repl-diskless-load swapdb`.
 #[derive(Debug)]
-pub(crate) struct Aside {
+pub(crate) struct TempKeyspace {
     shards: Vec<Mutex<Shard>>,
     functions: Mutex<Vec<Vec<u8>>>,
     /// The modules' data, such as the definitions of indexes.
     pub(crate) definitions: Mutex<Vec<ModuleAux>>,
 }
 
-impl Aside {
+impl TempKeyspace {
     /// Creates `shards` empty shards.
     pub(crate) fn new(shards: usize) -> Self {
         let shards = (0..shards).map(|_| Mutex::default()).collect();

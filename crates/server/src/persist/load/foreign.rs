@@ -39,7 +39,7 @@ impl ForeignKeys {
     }
 
     /// Fails with a list of the keys, or logs the list if they may be skipped.
-    pub(super) fn judge(self, may_skip: bool) -> Result<(), Self> {
+    pub(super) fn check(self, may_skip: bool) -> Result<(), Self> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -66,7 +66,7 @@ impl fmt::Display for ForeignKeys {
 
 /// Fails with a list of the definitions that no service can load, or logs the list if they may be
 /// skipped.
-pub(super) fn judge_definitions(
+pub(super) fn check_definitions(
     engine: &Engine,
     definitions: &[ModuleAux],
     may_skip: bool,

@@ -48,7 +48,7 @@ use self::foreign::ForeignKeys;
 use self::parallel::{Feeder, Load, with_workers};
 use crate::process::log;
 
-pub(crate) use self::aside::Aside;
+pub(crate) use self::aside::TempKeyspace;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
 pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin};
@@ -205,7 +205,7 @@ pub(crate) fn load_into<R: Read>(
     engine: &'static Engine,
     read: R,
     options: &LoadOptions<'_>,
-    aside: Option<&Aside>,
+    aside: Option<&TempKeyspace>,
 ) -> Result<(Counts, (Vec<u8>, R)), RdbError> {
     let runtime = engine.runtime();
     let read_options = ReadOptions {
@@ -242,7 +242,7 @@ pub(crate) fn load_into<R: Read>(
     let workers = match options.duplicates {
         // Only a single worker keeps the order of the file, in which the last value wins.
         Duplicates::Replaced => 1,
-        Duplicates::Refused => thread::processors(),
+        Duplicates::Refused => thread::cpus(),
     };
     let take = |batch| decoder.take(batch);
     let mut definitions = Vec::new();
@@ -301,15 +301,15 @@ where
                 pace.after_key()?;
                 if batch.keys >= BATCH_KEYS || batch.bytes.len() >= BATCH_BYTES {
                     let db = batch.db;
-                    pace.look(|| decoder.keys.load(Ordering::Relaxed))?;
+                    pace.poll(|| decoder.keys.load(Ordering::Relaxed))?;
                     feeder.give(std::mem::replace(&mut batch, Batch::new(db)))?;
                 }
             }
             Piece::Foreign(key) => foreign.note(batch.db, key),
             Piece::Item(Item::End) => {
                 let may_skip = engine.settings().skips_unknown_modules;
-                foreign.judge(may_skip).map_err(RdbError::UnknownTypes)?;
-                foreign::judge_definitions(engine, &definitions, may_skip)
+                foreign.check(may_skip).map_err(RdbError::UnknownTypes)?;
+                foreign::check_definitions(engine, &definitions, may_skip)
                     .map_err(RdbError::Definitions)?;
                 feeder.finish(batch)?;
                 succeed(engine, predecessor);
@@ -383,7 +383,7 @@ fn log_aux_field(engine: &Engine, now: Now, family: Family, item: Item) {
         }
         (b"used-mem", Ok(bytes)) => {
             let bytes = u64::try_from(bytes).unwrap_or(0);
-            engine.loading.says_memory(bytes);
+            engine.loading.set_expected_memory(bytes);
             let mb = bytes as f64 / f64::from(1 << 20);
             log::notice(&format!("RDB memory usage when created {mb:.2} Mb"));
         }
@@ -434,7 +434,7 @@ impl Batch {
 struct Decoder<'a> {
     engine: &'static Engine,
     /// The temporary keyspace to fill, or `None` for the live one.
-    aside: Option<&'a Aside>,
+    aside: Option<&'a TempKeyspace>,
     options: &'a LoadOptions<'a>,
     family: Family,
     limits: Limits,

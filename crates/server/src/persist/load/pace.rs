@@ -77,7 +77,7 @@ impl Pace {
     }
 
     /// Logs progress when due, using `keys` for the count so far. Fails on shutdown.
-    pub(crate) fn look(&mut self, keys: impl Fn() -> u64) -> Result<(), Interrupted> {
+    pub(crate) fn poll(&mut self, keys: impl Fn() -> u64) -> Result<(), Interrupted> {
         let now_ns = self.engine.host.ticks_ns();
         if now_ns - self.logged_ns >= LOG_EVERY_NS
             && let Some(progress) = self.engine.loading.progress()

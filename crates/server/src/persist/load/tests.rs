@@ -6,7 +6,7 @@ use std::path::Path;
 use ochre_aof::manifest::Manifest;
 use ochre_base::clock::Now;
 use ochre_base::rng::Rng;
-use ochre_config::{Config, Settings, Surroundings, Value, table};
+use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::process;
 use ochre_engine::session::Session;
@@ -21,7 +21,7 @@ use super::{Counts, Duplicates, LoadOptions, load_from};
 use crate::persist::aof::load::read_all;
 use crate::persist::save;
 use crate::start::running::{Parts, assemble};
-use crate::testing::scratch_folder;
+use crate::testing::scratch_dir;
 
 /// Number of mutations and truncations to try.
 const CHANGES: u64 = 400;
@@ -52,7 +52,7 @@ const COMMANDS: &[&str] = &[
 
 /// Creates an engine with DEBUG enabled and no running event loops.
 pub(crate) fn server() -> &'static Engine {
-    let mut config = Config::new(&Surroundings { cores: 2, folder: std::env::temp_dir() });
+    let mut config = Config::new(&Environment { cores: 2, dir: std::env::temp_dir() });
     config.replace(const { table::id("enable-debug-command") }, Value::Int(1));
     // Silence the log messages about each file.
     config.replace(const { table::id("logfile") }, Value::Text(b"/dev/null".to_vec()));
@@ -124,10 +124,10 @@ fn fill(engine: &'static Engine) {
     }
 }
 
-fn snapshot(engine: &'static Engine, folder: &Path) -> Vec<u8> {
-    let path = folder.join("sample.rdb");
+fn snapshot(engine: &'static Engine, dir: &Path) -> Vec<u8> {
+    let path = dir.join("sample.rdb");
     let _claim = engine.saves.try_claim(Work::Copy, 0).unwrap();
-    let file = save::write_aside(engine, &path.with_extension("tmp"), now()).unwrap();
+    let file = save::write_for_backup(engine, &path.with_extension("tmp"), now()).unwrap();
     file.commit(&path).unwrap();
     std::fs::read(path).unwrap()
 }
@@ -144,11 +144,11 @@ fn tool_says(bytes: &[u8]) -> bool {
 #[test]
 fn a_snapshot_loads_from_any_reader() {
     let engine = server();
-    let folder = scratch_folder("load-whole");
+    let dir = scratch_dir("load-whole");
     fill(engine);
     let digest = run(engine, "DEBUG DIGEST");
     assert!(digest.starts_with('+'), "{digest}");
-    let mut bytes = snapshot(engine, &folder);
+    let mut bytes = snapshot(engine, &dir);
     run(engine, "FLUSHALL");
     bytes.extend_from_slice(b"behind");
     let options = LoadOptions::standalone(now(), None);
@@ -162,7 +162,7 @@ fn a_snapshot_loads_from_any_reader() {
     let options = LoadOptions { duplicates: Duplicates::Replaced, ..options };
     load_from(engine, &bytes[..], &options).unwrap();
     assert_eq!(run(engine, "DEBUG DIGEST"), digest);
-    drop(std::fs::remove_dir_all(folder));
+    drop(std::fs::remove_dir_all(dir));
 }
 
 #[test]
@@ -217,9 +217,9 @@ fn many_keys_are_loaded_by_many_threads() {
 #[test]
 fn corrupted_or_truncated_snapshots_are_loaded_or_refused() {
     let engine = server();
-    let folder = scratch_folder("load-changed");
+    let dir = scratch_dir("load-changed");
     fill(engine);
-    let bytes = snapshot(engine, &folder);
+    let bytes = snapshot(engine, &dir);
     run(engine, "FLUSHALL");
     assert!(tool_says(&bytes));
     let mut rng = Rng::new(11);
@@ -256,7 +256,7 @@ fn corrupted_or_truncated_snapshots_are_loaded_or_refused() {
         assert!(!tool_says(&bytes[..end]), "cut at {end}");
         run(engine, "FLUSHALL");
     }
-    drop(std::fs::remove_dir_all(folder));
+    drop(std::fs::remove_dir_all(dir));
 }
 
 /// Encodes the test commands as an AOF, without running a server.
@@ -271,14 +271,14 @@ fn append_only_file() -> Vec<u8> {
 #[test]
 fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
     let engine = server();
-    let folder = scratch_folder("load-aof");
+    let dir = scratch_dir("load-aof");
     let bytes = append_only_file();
-    let path = folder.join("a.aof");
+    let path = dir.join("a.aof");
     let try_load = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
         let manifest = Manifest::parse("file a.aof seq 1 type i").unwrap();
         let settings = &engine.settings();
-        let result = read_all(engine, &folder, &manifest, settings, &now, None);
+        let result = read_all(engine, &dir, &manifest, settings, &now, None);
         let result = result.map(drop).map_err(|error| error.to_string());
         let left = std::fs::read(&path).unwrap();
         run(engine, "FLUSHALL");
@@ -306,7 +306,7 @@ fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
         // The repaired file loads without further changes.
         assert_eq!(try_load(&left), (Ok(()), left.clone()), "cut at {end}");
     }
-    drop(std::fs::remove_dir_all(folder));
+    drop(std::fs::remove_dir_all(dir));
 }
 
 /// Each database has one section, because tools list one per section. The oldest possible version
@@ -314,7 +314,7 @@ fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
 #[test]
 fn a_snapshot_has_one_section_per_database_and_the_oldest_version() {
     let engine = server();
-    let folder = scratch_folder("load-sections");
+    let dir = scratch_dir("load-sections");
     for db in 0..3 {
         let mut client = Client::new(engine);
         client.command(&[b"SELECT", db.to_string().as_bytes()]);
@@ -334,13 +334,13 @@ fn a_snapshot_has_one_section_per_database_and_the_oldest_version() {
             }
         }
     };
-    let bytes = snapshot(engine, &folder);
+    let bytes = snapshot(engine, &dir);
     assert_eq!((&bytes[..9], sections(&bytes)), (&b"REDIS0010"[..], vec![0, 1, 2]));
     // A newer RDB version is needed only while hash fields have TTLs.
     let mut client = Client::new(engine);
     client.command(&[b"HEXPIRE", b"hash", b"1000", b"FIELDS", b"1", b"f"]);
-    assert_eq!(&snapshot(engine, &folder)[..9], b"REDIS0012");
+    assert_eq!(&snapshot(engine, &dir)[..9], b"REDIS0012");
     client.command(&[b"DEL", b"hash"]);
-    assert_eq!(&snapshot(engine, &folder)[..9], b"REDIS0010");
-    drop(std::fs::remove_dir_all(folder));
+    assert_eq!(&snapshot(engine, &dir)[..9], b"REDIS0010");
+    drop(std::fs::remove_dir_all(dir));
 }

@@ -79,11 +79,11 @@ fn the_acl_file_is_loaded_and_saved_as_in_redis_and_valkey() {
 /// Starts a server with `text` as its configuration file. Returns the server and the file's path.
 fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, PathBuf) {
     let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
-    let folder = std::env::temp_dir().join(format!("ochre-users-{}-{stamp}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let file = folder.join("redis.conf");
+    let dir = std::env::temp_dir().join(format!("ochre-users-{}-{stamp}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let file = dir.join("redis.conf");
     std::fs::write(&file, text).unwrap();
-    let launcher = folder.join("launch.sh");
+    let launcher = dir.join("launch.sh");
     let binary = program.find().unwrap();
     let file_name = file.display();
     let compat = compat.map(|name| format!(" --compat {name}")).unwrap_or_default();

@@ -115,7 +115,7 @@ impl Deployment {
         let mut variables = vec![("TOPOLOGY", topology), ("PORTS", ports)];
         if let Some(setup) = &self.tls {
             variables.push(("PASSWORD", PASSWORD.to_owned()));
-            variables.push(("CA_FILE", setup.folder().join("ca.crt").display().to_string()));
+            variables.push(("CA_FILE", setup.dir().join("ca.crt").display().to_string()));
         }
         variables
     }

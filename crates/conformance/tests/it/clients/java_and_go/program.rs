@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use ochre_conformance::libraries::{go_program, java};
-use ochre_testkit::Folder;
+use ochre_testkit::TempDir;
 
 /// The outcome of each check, by its name.
 pub(super) type Outcomes = BTreeMap<String, String>;
@@ -27,17 +27,17 @@ pub(super) struct Running {
     output: Lines<BufReader<ChildStdout>>,
     outcomes: Outcomes,
     /// Holds the file `errors`, with the reasons for failed checks.
-    folder: Folder,
+    dir: TempDir,
 }
 
 impl Running {
     pub(super) fn start(mut command: Command, variables: &[(&str, String)]) -> Self {
-        let folder = Folder::new("client-program");
+        let dir = TempDir::new("client-program");
         command.env_remove("PASSWORD").envs(variables.iter().cloned());
-        command.stderr(std::fs::File::create(folder.join("errors")).unwrap());
+        command.stderr(std::fs::File::create(dir.join("errors")).unwrap());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { child, output, outcomes: Outcomes::new(), folder }
+        Self { child, output, outcomes: Outcomes::new(), dir }
     }
 
     /// Collects outcomes. Returns true when the program waits, and false when it has ended.
@@ -74,7 +74,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.child.kill().and_then(|()| self.child.wait()).unwrap();
         // The test shows this only if it fails.
-        let errors = std::fs::read_to_string(self.folder.join("errors")).unwrap();
+        let errors = std::fs::read_to_string(self.dir.join("errors")).unwrap();
         let is_library_frame = |line: &&str| line.starts_with("\tat ") && !line.contains("Work");
         let mut lines = Vec::from_iter(errors.lines().filter(|line| !is_library_frame(line)));
         lines.dedup();

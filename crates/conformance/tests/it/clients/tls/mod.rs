@@ -312,7 +312,7 @@ fn startup_reports_missing_tls_settings() {
         let port = free_port().to_string();
         let mut command = Command::new(&binary);
         command.args(["--port", "0", "--save", "", "--tls-port", &port, "--dir"]);
-        command.arg(setup.folder()).stdin(Stdio::null()).stdout(Stdio::piped());
+        command.arg(setup.dir()).stdin(Stdio::null()).stdout(Stdio::piped());
         for (name, value) in options {
             command.arg(format!("--{name}")).arg(value);
         }
@@ -468,7 +468,7 @@ fn redis_cli_and_redis_benchmark_work_over_tls() {
         let binary = ochre_testkit::server::in_path(name).expect("apt-get install redis-tools");
         let port = server.port.to_string();
         let output = Command::new(&binary)
-            .current_dir(setup.folder())
+            .current_dir(setup.dir())
             .args(["-p", &port, "--tls", "--cacert", "ca.crt"])
             .args(["--cert", "client.crt", "--key", "client.key"])
             .args(words)
@@ -494,7 +494,7 @@ fn a_redis_replica_replicates_over_tls() {
     let mut client = primary.plain.client();
     crate::replication::replica::write(&mut client, 1, 1000);
     client.cmd(&["SET", "big", &"x".repeat(5_000_000)]);
-    let path = |file: &str| setup.folder().join(file).display().to_string();
+    let path = |file: &str| setup.dir().join(file).display().to_string();
     let cert = path("server.crt");
     let key = path("server.key");
     let ca = path("ca.crt");

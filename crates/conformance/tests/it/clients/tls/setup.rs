@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_testkit::{Folder, NO_PASSWORD, Server, free_port};
+use ochre_testkit::{NO_PASSWORD, Server, TempDir, free_port};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -40,7 +40,7 @@ pub(crate) struct Identity {
 
 /// A directory with `ca.crt`, `server.crt` and `server.key`, removed on drop.
 pub(crate) struct Setup {
-    folder: Folder,
+    dir: TempDir,
     authority: CertifiedIssuer<'static, KeyPair>,
     server: Identity,
 }
@@ -58,28 +58,28 @@ impl Setup {
 
     /// The server's certificate names `host`, which may be an IP address.
     pub(crate) fn for_host(name: &str, host: &str) -> Self {
-        let folder = Folder::new(&format!("tls-{name}"));
+        let dir = TempDir::new(&format!("tls-{name}"));
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, format!("authority of {name}"));
         let key = KeyPair::generate().unwrap();
         let authority = CertifiedIssuer::self_signed(params, key).unwrap();
-        fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
+        fs::write(dir.join("ca.crt"), authority.pem()).unwrap();
         let server = issue(&authority, "server", host);
-        let setup = Self { folder, authority, server };
+        let setup = Self { dir, authority, server };
         setup.restore_server();
         setup
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// The lines of a configuration file that name the certificates.
     pub(crate) fn directives(&self) -> String {
-        let folder = self.folder().display();
+        let dir = self.dir().display();
         format!(
-            "tls-cert-file {folder}/server.crt\ntls-key-file {folder}/server.key\ntls-ca-cert-file {folder}/ca.crt\n"
+            "tls-cert-file {dir}/server.crt\ntls-key-file {dir}/server.key\ntls-ca-cert-file {dir}/ca.crt\n"
         )
     }
 
@@ -90,7 +90,7 @@ impl Setup {
 
     /// Writes a certificate and its key into the directory, under its name.
     pub(crate) fn write(&self, identity: &Identity) {
-        let path = |end: &str| self.folder.join(format!("{}.{end}", identity.name));
+        let path = |end: &str| self.dir.join(format!("{}.{end}", identity.name));
         // The certificate last: a reload between the two finds a pair that does not match, and tries again.
         fs::write(path("key"), identity.key.serialize_pem()).unwrap();
         fs::write(path("crt"), &identity.pem).unwrap();
@@ -107,12 +107,12 @@ impl Setup {
 
     /// The command that sets a directive to a file of the directory.
     pub(crate) fn set(&self, name: &str, file: &str) -> String {
-        format!("CONFIG SET {name} {}", self.folder.join(file).display())
+        format!("CONFIG SET {name} {}", self.dir.join(file).display())
     }
 
     /// Starts a server with the files of the directory.
     pub(crate) fn server(&self, options: &[&str]) -> TlsServer {
-        let path = |file: &str| self.folder.join(file).display().to_string();
+        let path = |file: &str| self.dir.join(file).display().to_string();
         let cert = path("server.crt");
         let key = path("server.key");
         let ca = path("ca.crt");

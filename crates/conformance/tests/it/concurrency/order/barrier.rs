@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Folder, Server};
+use ochre_testkit::{Client, Server, TempDir};
 
 use super::{
     MOMENT, NEVER_BUSY, Pause, clients, element, fill, pipeline, replica_of, server, signal,
@@ -83,9 +83,9 @@ fn a_failover_keeps_a_slow_script_that_began_before_the_pause() {
 /// acknowledged.
 #[test]
 fn the_last_snapshot_has_every_acknowledged_script() {
-    let folder = Folder::new("last-snapshot");
+    let dir = TempDir::new("last-snapshot");
     let options = [&["--io-threads", "2", "--save", "3600 1"], &NEVER_BUSY[..]].concat();
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let [mut writer] = clients(&server);
     // The snapshot takes a second, so that the script can end meanwhile.
     for number in 0..20 {
@@ -99,7 +99,7 @@ fn the_last_snapshot_has_every_acknowledged_script() {
     let is_acknowledged = writer.try_reply().is_ok_and(|reply| text_of(&reply) == "OK");
     assert_eq!(server.await_exit(), Some(0));
     if is_acknowledged {
-        assert_eq!(folder.server(&[]).client().shown("GET key"), "\"new\"");
+        assert_eq!(dir.server(&[]).client().shown("GET key"), "\"new\"");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use ochre_testkit::line::show;
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::{Client, Folder, Server};
+use ochre_testkit::{Client, Server, TempDir};
 
 use super::{MOMENT, NEVER_BUSY, Pause, clients, replica_of, send_lines, server, signal, suspend};
 use crate::support::{await_blocked, reply_text, text_of};
@@ -13,8 +13,8 @@ const DURABLE: [&str; 6] = ["--io-threads", "2", "--appendonly", "yes", "--appen
 /// Stops the server during a busy script that moves an amount between two keys. Checks their sum
 /// after a restart.
 fn stop_during_a_transfer(stop: impl Fn(&Server, &mut Client)) {
-    let folder = Folder::new("transfer");
-    let mut server = folder.server(&[&DURABLE[..], &["--busy-reply-threshold", "10"]].concat());
+    let dir = TempDir::new("transfer");
+    let mut server = dir.server(&[&DURABLE[..], &["--busy-reply-threshold", "10"]].concat());
     let [mut script, mut admin] = clients(&server);
     admin.line("MSET a 100 b 0");
     let pause = Pause::of(1000);
@@ -29,7 +29,7 @@ fn stop_during_a_transfer(stop: impl Fn(&Server, &mut Client)) {
     stop(&server, &mut admin);
     server.await_exit();
 
-    let values = reply_text(&mut folder.server(&DURABLE).client(), &["MGET", "a", "b"]);
+    let values = reply_text(&mut dir.server(&DURABLE).client(), &["MGET", "a", "b"]);
     assert!(values == "100 0" || values == "70 30", "a and b are {values}");
 }
 
@@ -64,8 +64,8 @@ fn the_messages_of_two_transactions_do_not_interleave() {
 
 /// Kills the server as soon as a script's message arrives. Checks that the script's write survives.
 fn kill_after_the_announcement(preparation: &str, rest_of_script: &str) {
-    let folder = Folder::new("announced");
-    let mut server = folder.server(&[&DURABLE[..], &NEVER_BUSY].concat());
+    let dir = TempDir::new("announced");
+    let mut server = dir.server(&[&DURABLE[..], &NEVER_BUSY].concat());
     let [mut writer, mut subscriber] = clients(&server);
     subscriber.line("SUBSCRIBE news");
     assert_eq!(writer.line(preparation).error(), None);
@@ -75,7 +75,7 @@ fn kill_after_the_announcement(preparation: &str, rest_of_script: &str) {
     writer.send(&["EVAL", &script, "1", "key"]);
     assert_eq!(text_of(&subscriber.reply()), "message news set");
     server.kill();
-    assert_eq!(folder.server(&DURABLE).client().shown("GET key"), "\"new\"");
+    assert_eq!(dir.server(&DURABLE).client().shown("GET key"), "\"new\"");
 }
 
 /// R2.4, G4: with `appendfsync always`, a message does not leave before its slow script has ended

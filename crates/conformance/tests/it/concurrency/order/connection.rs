@@ -54,7 +54,7 @@ fn a_write_pipelined_after_a_sort_runs_although_its_client_has_closed() {
 }
 
 /// R2.4, G6: clients that wait for a script, and send more meanwhile, get all replies although the
-/// server loses its processor repeatedly.
+/// server loses its CPU repeatedly.
 #[test]
 fn waiting_clients_are_answered_after_the_server_has_stalled() {
     const STALLS: usize = 8;

@@ -69,7 +69,7 @@ struct Pause {
 }
 
 impl Pause {
-    /// A pause that ends when the server has used `ms` milliseconds of processor time.
+    /// A pause that ends when the server has used `ms` milliseconds of CPU time.
     fn of(ms: u32) -> Pause {
         Pause::until(&format!("os.clock() - began >= {ms} / 1000"))
     }

@@ -5,7 +5,7 @@ use super::connection::{Connection, Failure, Outcome};
 use super::data::BUSY_LOOP;
 use super::{atomicity, delivery};
 use ochre_base::rng::Rng;
-use ochre_testkit::Folder;
+use ochre_testkit::TempDir;
 use ochre_testkit::time::Instant;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -63,7 +63,7 @@ pub(super) struct Round {
     /// IDs of the connections that may be killed.
     pub(super) killable: Mutex<Vec<i64>>,
     /// Copies of snapshots that were taken under load.
-    pub(super) snapshots: Mutex<Vec<Folder>>,
+    pub(super) snapshots: Mutex<Vec<TempDir>>,
     /// Incremented before and after each reload, so it is odd during one.
     pub(super) reload_epoch: AtomicU64,
     /// Held during a CLIENT PAUSE, and by steps that must not overlap with one.

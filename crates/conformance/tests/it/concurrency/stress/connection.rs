@@ -127,7 +127,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn open(port: u16) -> Outcome<Connection> {
         let mut client = Client::try_connect(port).map_err(|e| io_failure("connect", &e))?;
-        client.patience(REPLY_MAX);
+        client.timeout(REPLY_MAX);
         Ok(Connection { client, pushes: Vec::new(), is_set_up: false })
     }
 

@@ -3,7 +3,7 @@
 use super::actor::{Actor, Kind, Round};
 use super::connection::{Connection, Outcome, ensure, no_effect, number, wait_for};
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder};
+use ochre_testkit::{Client, TempDir};
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -36,15 +36,15 @@ fn save_in_background(me: &mut Actor, c: &mut Connection) -> Outcome {
     let _no_reload = me.round.rdb_lock.lock().unwrap();
     c.insist("BGSAVE")?;
     wait_for("BGSAVE to end", || Ok(c.info("rdb_bgsave_in_progress")? == "0"))?;
-    let folder = Folder::new("stress");
-    if let Err(error) = std::fs::copy(&me.round.rdb_path, folder.join("dump.rdb")) {
+    let dir = TempDir::new("stress");
+    if let Err(error) = std::fs::copy(&me.round.rdb_path, dir.join("dump.rdb")) {
         return no_effect(&format!("cannot copy the snapshot: {error}"));
     }
     let mut snapshots = me.round.snapshots.lock().unwrap();
     if snapshots.len() == SNAPSHOTS_MAX {
         snapshots.remove(me.below(SNAPSHOTS_MAX as u64) as usize);
     }
-    snapshots.push(folder);
+    snapshots.push(dir);
     Ok(())
 }
 

@@ -48,7 +48,7 @@ use actor::{Actor, Kind, Progress, Round};
 use connection::{Connection, Failure, Outcome, WAIT_MAX, ensure, wait_for};
 use ochre_base::rng::Rng;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread::{self, ScopedJoinHandle};
@@ -153,28 +153,28 @@ fn run_round(plan: &Plan) -> Vec<String> {
     let mut rng = Rng::new(plan.seed);
     let is_ochre = is_ochre();
     let loops = (2 + rng.below(3)).to_string();
-    let start = |folder: &Folder, options: &[&str]| {
+    let start = |dir: &TempDir, options: &[&str]| {
         // A slow machine must cause neither BUSY replies nor a timeout of the replica's link.
         let patient = ["--busy-reply-threshold", "3600000", "--repl-timeout", "3600"];
         let threads = ["--io-threads", if is_ochre { &loops } else { "1" }];
-        folder.start(&[&patient, &threads[..], options].concat())
+        dir.start(&[&patient, &threads[..], options].concat())
     };
 
-    let primary_folder = Folder::new("stress");
-    let replica_folder = Folder::new("stress");
+    let primary_dir = TempDir::new("stress");
+    let replica_dir = TempDir::new("stress");
     let with_aof = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
-    let mut primary = start(&primary_folder, &with_aof);
+    let mut primary = start(&primary_dir, &with_aof);
     let port = primary.port().to_string();
     let load_mode = ["disabled", "swapdb"][rng.below(2) as usize];
     let as_replica = ["--replicaof", "127.0.0.1", &port, "--repl-diskless-load", load_mode];
-    let mut replica = start(&replica_folder, &as_replica);
+    let mut replica = start(&replica_dir, &as_replica);
 
     let round = Round {
         is_ochre,
         primary_port: primary.port(),
         primary_pid: primary.pid(),
         replica_port: replica.port(),
-        rdb_path: primary_folder.join("dump.rdb"),
+        rdb_path: primary_dir.join("dump.rdb"),
         ..Round::default()
     };
     let truth = round.check("setup", prepare(&round)).and_then(|()| {
@@ -196,13 +196,13 @@ fn run_round(plan: &Plan) -> Vec<String> {
 
     if let Some(truth) = &truth {
         // Without the RDB beside it, the AOF is the only source of the restarted server's data.
-        let rdb_folder = Folder::new("stress");
-        std::fs::rename(&round.rdb_path, rdb_folder.join("dump.rdb")).unwrap();
-        round.check("AOF", data::compare(truth, &start(&primary_folder, &with_aof)));
-        round.check("RDB", data::compare(truth, &start(&rdb_folder, &[])));
+        let rdb_dir = TempDir::new("stress");
+        std::fs::rename(&round.rdb_path, rdb_dir.join("dump.rdb")).unwrap();
+        round.check("AOF", data::compare(truth, &start(&primary_dir, &with_aof)));
+        round.check("RDB", data::compare(truth, &start(&rdb_dir, &[])));
     }
-    for folder in round.snapshots.lock().unwrap().iter() {
-        let contents = data::read(start(folder, &[]).port());
+    for dir in round.snapshots.lock().unwrap().iter() {
+        let contents = data::read(start(dir, &[]).port());
         round.check("snapshot", contents.and_then(|contents| data::check_invariants(&contents)));
     }
     round.violations.into_inner().unwrap()

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 use ochre_testkit::server::in_path;
 use ochre_testkit::skip::may_use;
-use ochre_testkit::{Client, Folder};
+use ochre_testkit::{Client, TempDir};
 
 use super::metrics::packaged;
 use super::{get, open_port};
@@ -109,11 +109,10 @@ impl Witness<'_> {
             packaged("prometheus/alerts.yaml").display(),
             String::from_iter(series.iter().map(input)),
         );
-        let folder = Folder::new("alert");
-        std::fs::write(folder.join("test.yaml"), test).unwrap();
+        let dir = TempDir::new("alert");
+        std::fs::write(dir.join("test.yaml"), test).unwrap();
         let mut promtool = Command::new("promtool");
-        let output =
-            promtool.args(["test", "rules"]).arg(folder.join("test.yaml")).output().unwrap();
+        let output = promtool.args(["test", "rules"]).arg(dir.join("test.yaml")).output().unwrap();
         assert!(output.status.success(), "{:?}: {output:?}", self.row);
     }
 }

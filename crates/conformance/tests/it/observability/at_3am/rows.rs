@@ -1,6 +1,6 @@
 //! The fault behind each row of the pages. Each also checks that the row's symptom shows.
 
-use ochre_testkit::{Folder, NO_PASSWORD, Program, Server, free_port};
+use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir, free_port};
 
 use super::super::get;
 use super::Row;
@@ -183,10 +183,10 @@ fn killed(row: &Row) {
 }
 
 fn failed_snapshot(row: &Row) {
-    let folder = Folder::new("misconf");
-    let server = folder.server(&["--save", "3600 1"]);
+    let dir = TempDir::new("misconf");
+    let server = dir.server(&["--save", "3600 1"]);
     let mut witness = row.watch(server.client());
-    std::fs::create_dir(folder.join("dump.rdb")).unwrap();
+    std::fs::create_dir(dir.join("dump.rdb")).unwrap();
     server.client().line("BGSAVE");
     eventually("writes are refused", || server.client().shown("SET k v").contains("MISCONF"));
     witness.finds("The last snapshot failed");

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ochre_disk::device::{Access, Disk};
 use ochre_disk::testing::{Operation, TestDisk};
-use ochre_testkit::{Folder, Program};
+use ochre_testkit::{Program, TempDir};
 
 use super::{ALWAYS, EVERYSEC, NEVER};
 use crate::persistence::machine::{Machine, Stall, await_idle, data, noise};
@@ -109,19 +109,19 @@ fn recover_until_happens_whole_or_not_at_all() {
 fn the_single_file_of_redis_6_is_taken_over() {
     let machine = Machine::new(ALWAYS);
     let mut image = machine.empty_image();
-    image.put(&machine.folder.join("appendonly.aof"), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n");
+    image.put(&machine.dir.join("appendonly.aof"), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n");
     let mut trial = Trial::on(image, machine, data);
     assert!(trial.state().starts_with("n="));
     trial.run("INCR n").confirmed().cut_everywhere();
 }
 
-/// The files of an AOF directory that Redis has written, by their names in `folder`.
-fn files_of_redis(folder: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
-    let theirs = Folder::new("peer");
+/// The files of an AOF directory that Redis has written, by their names in `dir`.
+fn files_of_redis(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
+    let theirs = TempDir::new("peer");
     let redis = theirs.run(&Program::Redis7, &["--appendonly", "yes", "--appendfsync", "always"]);
     redis.client().cmd(&[&b"SET"[..], b"zeros", &[0; 10_000]]);
     let read = |entry: std::fs::DirEntry| {
-        (folder.join(entry.file_name()), std::fs::read(entry.path()).unwrap())
+        (dir.join(entry.file_name()), std::fs::read(entry.path()).unwrap())
     };
     std::fs::read_dir(theirs.join("appendonlydir")).unwrap().map(|it| read(it.unwrap())).collect()
 }
@@ -130,7 +130,7 @@ fn files_of_redis(folder: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 fn an_aof_directory_of_redis_is_continued() {
     let machine = Machine::new(ALWAYS);
     let mut image = machine.empty_image();
-    for (path, bytes) in files_of_redis(&machine.folder.join("appendonlydir")) {
+    for (path, bytes) in files_of_redis(&machine.dir.join("appendonlydir")) {
         image.put(&path, &bytes);
     }
     let mut trial = Trial::on(image, machine, data);
@@ -143,9 +143,9 @@ fn an_aof_directory_of_redis_is_continued() {
 fn a_directory_that_was_just_copied_is_durable_before_the_first_write() {
     let machine = Machine::new(ALWAYS);
     let disk = TestDisk::new(machine.empty_image());
-    let folder = machine.folder.join("appendonlydir");
-    disk.create_directory(&folder).unwrap();
-    for (path, bytes) in files_of_redis(&folder) {
+    let dir = machine.dir.join("appendonlydir");
+    disk.create_directory(&dir).unwrap();
+    for (path, bytes) in files_of_redis(&dir) {
         disk.open(&path, Access::Append).unwrap().write(&bytes).unwrap();
     }
     Trial::on(disk.image(), machine, data).run("SET a 1").confirmed().cut_now("after a write");

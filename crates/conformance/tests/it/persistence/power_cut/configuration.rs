@@ -10,8 +10,8 @@ use crate::persistence::trial::{Observer, Trial};
 fn configured(text: &str, options: &str, observer: Observer) -> Trial {
     let machine = Machine::new(&format!("{{dir}}/conf {options}"));
     let mut image = machine.empty_image();
-    image.put(&machine.folder.join("conf"), text.as_bytes());
-    image.put(&machine.folder.join("users"), b"");
+    image.put(&machine.dir.join("conf"), text.as_bytes());
+    image.put(&machine.dir.join("users"), b"");
     Trial::on(image, machine, observer)
 }
 

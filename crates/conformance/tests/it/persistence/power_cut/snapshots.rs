@@ -71,7 +71,7 @@ fn a_promoted_writable_replica_acknowledges_nothing_until_its_aof_has_its_local_
 fn a_reported_backup_is_restored_through_any_power_cut() {
     for options in ["", ALWAYS] {
         let mut trial = Trial::new("--enable-protected-configs yes");
-        let url = format!("file://{}/backups/daily", trial.machine.folder.path().display());
+        let url = format!("file://{}/backups/daily", trial.machine.dir.path().display());
         trial.run("SET a 1").run(&format!("CONFIG SET backup-url {url}"));
         let client = trial.client();
         wait_until("a backup", || client.info("all", "backup_last_time") != "0");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Client, Folder, Server};
+use ochre_testkit::{Client, Server, TempDir};
 
 use crate::replication::replica::{await_link, follow, ochre};
 
@@ -22,13 +22,13 @@ fn shut_down(server: &mut Server) {
 }
 
 /// A server whose first AOF takes 100 seconds to write.
-fn with_unfinished_aof(folder: &Folder) -> (Server, Client) {
-    let server = folder.server(&["--appendfsync", "always"]);
+fn with_unfinished_aof(dir: &TempDir) -> (Server, Client) {
+    let server = dir.server(&["--appendfsync", "always"]);
     let mut client = server.client();
     client.line("DEBUG POPULATE 1000");
     client.line("CONFIG SET rdb-key-save-delay 100000");
     assert_eq!(client.shown("CONFIG SET appendonly yes"), "OK");
-    let increment = folder.join("appendonlydir/appendonly.aof.1.incr.aof");
+    let increment = dir.join("appendonlydir/appendonly.aof.1.incr.aof");
     wait_for("writes are appended", || {
         client.line("INCR n");
         std::fs::metadata(&increment).ok().filter(|file| file.len() > 0)
@@ -39,9 +39,9 @@ fn with_unfinished_aof(folder: &Folder) -> (Server, Client) {
 #[test]
 fn a_write_during_a_slow_promotion_is_logged() {
     simulate!();
-    let folder = Folder::new("promotion");
+    let dir = TempDir::new("promotion");
     let primary = ochre(&[]);
-    let mut replica = folder.server(&AOF);
+    let mut replica = dir.server(&AOF);
     let [mut admin, mut reader, mut writer] = [(); 3].map(|()| replica.client());
     follow(&mut admin, &primary);
     await_link(&mut admin);
@@ -59,23 +59,23 @@ fn a_write_during_a_slow_promotion_is_logged() {
     wait_for("a write is accepted", || writer.line("INCR n").integer());
     admin.reply();
     replica.kill();
-    assert_eq!(folder.server(&AOF).client().shown("GET n"), "\"1\"");
+    assert_eq!(dir.server(&AOF).client().shown("GET n"), "\"1\"");
 }
 
 #[test]
 fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
     simulate!();
-    let folder = Folder::new("synchronized");
+    let dir = TempDir::new("synchronized");
     let primary = ochre(&[]);
     primary.client().line("SET old 1");
-    let mut replica = folder.server(&AOF);
+    let mut replica = dir.server(&AOF);
     let mut client = replica.client();
     follow(&mut client, &primary);
     await_link(&mut client);
     client.line("REPLICAOF NO ONE");
     assert_eq!(client.shown("SET new 1"), "OK");
     shut_down(&mut replica);
-    assert_eq!(folder.server(&AOF).client().integer("EXISTS old new"), 2);
+    assert_eq!(dir.server(&AOF).client().integer("EXISTS old new"), 2);
 }
 
 #[test]
@@ -101,23 +101,23 @@ fn the_aof_can_be_switched_off_in_and_beside_a_transaction() {
 #[test]
 fn waitaof_acknowledges_nothing_before_the_first_aof_is_complete() {
     simulate!();
-    let folder = Folder::new("first-aof");
-    let (mut server, mut client) = with_unfinished_aof(&folder);
+    let dir = TempDir::new("first-aof");
+    let (mut server, mut client) = with_unfinished_aof(&dir);
     assert_eq!(client.shown("WAITAOF 1 0 100"), "[(int) 0, (int) 0]");
     assert!(client.shown("BGSAVE CANCEL").contains("not in progress"));
     client.line("CONFIG SET rdb-key-save-delay 0");
     assert_eq!(client.shown("WAITAOF 1 0 0"), "[(int) 1, (int) 0]");
     server.kill();
-    assert_eq!(folder.server(&AOF).client().integer("DBSIZE"), 1001);
+    assert_eq!(dir.server(&AOF).client().integer("DBSIZE"), 1001);
 }
 
 #[test]
 fn the_commands_of_an_unfinished_aof_never_come_back() {
     simulate!();
-    let folder = Folder::new("unfinished-aof");
-    with_unfinished_aof(&folder).0.kill();
+    let dir = TempDir::new("unfinished-aof");
+    with_unfinished_aof(&dir).0.kill();
     for starts in 1..=2 {
-        let mut server = folder.server(&AOF);
+        let mut server = dir.server(&AOF);
         assert_eq!(server.client().integer("INCR n"), starts);
         server.kill();
     }
@@ -126,8 +126,8 @@ fn the_commands_of_an_unfinished_aof_never_come_back() {
 #[test]
 fn a_second_shutdown_lets_no_write_past_the_final_save() {
     simulate!();
-    let folder = Folder::new("second-shutdown");
-    let mut server = folder.server(&["--save", "3600 1", "--io-threads", "4"]);
+    let dir = TempDir::new("second-shutdown");
+    let mut server = dir.server(&["--save", "3600 1", "--io-threads", "4"]);
     let [mut first, mut second, mut writer] = [(); 3].map(|()| server.client());
     first.line("DEBUG POPULATE 100");
     first.line("CONFIG SET rdb-key-save-delay 20000");
@@ -138,7 +138,7 @@ fn a_second_shutdown_lets_no_write_past_the_final_save() {
     assert!(!writer.try_cmd(&["SHUTDOWN", "ABORT"]).is_ok_and(|reply| reply.error().is_none()));
     assert!(writer.try_cmd(&["SET", "late", "1"]).is_err());
     assert_eq!(server.await_exit(), Some(0));
-    assert_eq!(folder.server(&[]).client().integer("DBSIZE"), 100);
+    assert_eq!(dir.server(&[]).client().integer("DBSIZE"), 100);
 }
 
 #[test]
@@ -159,11 +159,11 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
 fn an_interrupted_full_synchronization_leaves_the_files_alone() {
     simulate!();
     for files in [["--appendonly", "yes"], ["--save", "1 1"]] {
-        let folder = Folder::new("interrupted");
+        let dir = TempDir::new("interrupted");
         let mut primary = ochre(&[]);
         primary.client().line("DEBUG POPULATE 20000 key 1000");
         primary.client().line("CONFIG SET rdbcompression no");
-        let mut replica = folder.server(&files);
+        let mut replica = dir.server(&files);
         let mut client = replica.client();
         client.line("CONFIG SET repl-diskless-load flush-before-load key-load-delay 50");
         primary.client().line("CONFIG SET rdb-key-save-delay 500");
@@ -177,7 +177,7 @@ fn an_interrupted_full_synchronization_leaves_the_files_alone() {
         sleep(Duration::from_millis(1200));
         client.line("SAVE");
         shut_down(&mut replica);
-        assert_eq!(folder.server(&files).client().shown("KEYS *"), "[\"old\"]");
+        assert_eq!(dir.server(&files).client().shown("KEYS *"), "[\"old\"]");
     }
 }
 
@@ -197,8 +197,8 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
 #[test]
 fn a_change_of_dir_does_not_leave_the_aof_behind() {
     simulate!();
-    let old = Folder::new("old-dir");
-    let new = Folder::new("new-dir");
+    let old = TempDir::new("old-dir");
+    let new = TempDir::new("new-dir");
     let mut server = old.server(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
     let mut client = server.client();
     client.line("INCR n");
@@ -215,9 +215,9 @@ fn a_change_of_dir_does_not_leave_the_aof_behind() {
 #[test]
 fn a_promotion_saves_the_writes_of_a_writable_replica() {
     simulate!();
-    let folder = Folder::new("writable");
+    let dir = TempDir::new("writable");
     let primary = ochre(&[]);
-    let mut replica = folder.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
+    let mut replica = dir.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
     let mut client = replica.client();
     follow(&mut client, &primary);
     await_info(&mut client, "aof_rewrites", "1");
@@ -226,19 +226,19 @@ fn a_promotion_saves_the_writes_of_a_writable_replica() {
     await_info(&mut client, "aof_rewrite_scheduled", "0");
     await_info(&mut client, "aof_rewrite_in_progress", "0");
     replica.kill();
-    assert_eq!(folder.server(&AOF).client().integer("INCR n"), 101);
+    assert_eq!(dir.server(&AOF).client().integer("INCR n"), 101);
 }
 
 #[test]
 fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
     simulate!();
-    let folder = Folder::new("scheduled-aof");
-    let mut server = folder.server(&["--rdb-key-save-delay", "20000"]);
+    let dir = TempDir::new("scheduled-aof");
+    let mut server = dir.server(&["--rdb-key-save-delay", "20000"]);
     let mut client = server.client();
     client.line("DEBUG POPULATE 100");
     client.send_raw(b"BGSAVE\r\nCONFIG SET appendonly yes\r\nSET late 1\r\nSHUTDOWN\r\n");
     assert_eq!(server.await_exit(), Some(0));
-    assert_eq!(folder.server(&AOF).client().integer("DBSIZE"), 101);
+    assert_eq!(dir.server(&AOF).client().integer("DBSIZE"), 101);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::skip;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::clients::tls;
 
@@ -168,9 +168,9 @@ fn connect(server: &Server, setup: &Setup<'_>) -> Client {
     client
 }
 
-fn start(folder: &Folder, setup: &Setup<'_>, files: &[&str], later: bool) -> Server {
+fn start(dir: &TempDir, setup: &Setup<'_>, files: &[&str], later: bool) -> Server {
     let later = if later { setup.later } else { &[] };
-    folder.start(&[setup.options, files, later, &["--io-threads", "2"]].concat())
+    dir.start(&[setup.options, files, later, &["--io-threads", "2"]].concat())
 }
 
 /// Fills in values of all types, by commands that limits of clients would refuse.
@@ -284,16 +284,16 @@ fn end(server: &mut Server, setup: &Setup<'_>, how: End, counts: &[Count]) {
 
 fn live(setup: &Setup<'_>, files: &str, options: &[&str], how: End) {
     let what = format!("{}, {files}, {how:?}", setup.name);
-    let folder = Folder::new("life");
+    let dir = TempDir::new("life");
     let users = "user default off\nuser admin on >secret ~* &* +@all\n";
-    std::fs::write(folder.join("users.acl"), users).unwrap();
+    std::fs::write(dir.join("users.acl"), users).unwrap();
     let authority = (setup.name == TLS_ONLY).then(|| tls::setup::Setup::new("life"));
     for file in ["server.crt", "server.key", "ca.crt"] {
         if let Some(authority) = &authority {
-            std::fs::copy(authority.folder().join(file), folder.join(file)).unwrap();
+            std::fs::copy(authority.dir().join(file), dir.join(file)).unwrap();
         }
     }
-    let mut server = start(&folder, setup, options, false);
+    let mut server = start(&dir, setup, options, false);
     let mut client = connect(&server, setup);
     fill(&mut client, setup);
     let before = digest(&mut client);
@@ -302,7 +302,7 @@ fn live(setup: &Setup<'_>, files: &str, options: &[&str], how: End) {
     end(&mut server, setup, how, &counts);
     // Restart twice, so that the second start loads files written by the first.
     for start_number in 1..=2 {
-        server = start(&folder, setup, options, true);
+        server = start(&dir, setup, options, true);
         let mut client = connect(&server, setup);
         assert_eq!(digest(&mut client), before, "{what}, start {start_number}");
         if let Some(authority) = &authority {
@@ -362,13 +362,13 @@ fn data_survives_restarts_with_configurations_of_images_and_charts() {
     const OLD_NAMES: &str = "save 900 1\nsave 300 10\nslave-read-only yes\nlua-time-limit 5000\n\
         hash-max-ziplist-entries 512\nlist-max-ziplist-size -2\nzset-max-ziplist-value 64\n\
         always-show-logo no\noom-score-adj no\ndisable-thp yes\njemalloc-bg-thread yes\n";
-    let folder = Folder::new("charts");
+    let dir = TempDir::new("charts");
     for (name, text, how) in [
         ("image", IMAGE, End::Terminate),
         ("chart", CHART, End::Kill),
         ("old-names", OLD_NAMES, End::Shutdown),
     ] {
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(&path, format!("bind 127.0.0.1\nrequirepass secret\n{text}")).unwrap();
         let options = [path.to_str().unwrap()];
         let setup =
@@ -379,14 +379,14 @@ fn data_survives_restarts_with_configurations_of_images_and_charts() {
 
 #[test]
 fn a_pause_does_not_stop_the_replay() {
-    let folder = Folder::new("pause");
-    let mut server = folder.server(&["--appendonly", "yes"]);
+    let dir = TempDir::new("pause");
+    let mut server = dir.server(&["--appendonly", "yes"]);
     let mut client = server.client();
     for count in 1..=100 {
         assert_eq!(client.integer("INCR n"), count);
     }
     server.kill();
-    let server = folder.start(&["--appendonly", "yes", "--key-load-delay", "10000"]);
+    let server = dir.start(&["--appendonly", "yes", "--key-load-delay", "10000"]);
     let mut client = server.client();
     assert_eq!(client.shown("CLIENT PAUSE 100000 WRITE"), "OK");
     wait_until("the data is loaded", || client.shown("GET n") == "\"100\"");
@@ -416,27 +416,27 @@ fn data_survives_sigkill_during_a_rewrite() {
 /// Valkey start empty.
 #[test]
 fn the_append_only_file_begins_with_the_snapshot() {
-    let folder = Folder::new("aof-from-rdb");
-    let mut server = folder.server(&["--save", "3600 1"]);
+    let dir = TempDir::new("aof-from-rdb");
+    let mut server = dir.server(&["--save", "3600 1"]);
     server.client().cmd(&["SET", "k", "v"]);
     drop(server.client().try_cmd(&["SHUTDOWN"]));
     server.await_exit();
-    let mut server = folder.server(&["--appendonly", "yes"]);
+    let mut server = dir.server(&["--appendonly", "yes"]);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     assert!(server.log().contains("There is no append-only file yet"), "{}", server.log());
     server.client().cmd(&["SET", "l", "w"]);
     server.kill();
-    std::fs::remove_file(folder.join("dump.rdb")).unwrap();
-    let server = folder.server(&["--appendonly", "yes"]);
+    std::fs::remove_file(dir.join("dump.rdb")).unwrap();
+    let server = dir.server(&["--appendonly", "yes"]);
     assert_eq!(server.client().shown("MGET k l"), "[\"v\", \"w\"]");
 }
 
 /// The keys of database 15 must not land in database 0.
 #[test]
 fn startup_fails_with_fewer_databases_than_the_file_needs() {
-    let folder = Folder::new("databases");
+    let dir = TempDir::new("databases");
     let options = ["--appendonly", "yes"];
-    let mut server = folder.server(&options);
+    let mut server = dir.server(&options);
     let mut client = server.client();
     for line in ["SET k zero", "SELECT 15", "SET k fifteen"] {
         client.line(line);
@@ -455,13 +455,13 @@ fn startup_fails_with_fewer_databases_than_the_file_needs() {
             "socket",
             "--dir",
         ])
-        .arg(folder.path())
+        .arg(dir.path())
         .output()
         .unwrap();
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stdout);
     let place = "appendonly.aof.1.incr.aof cannot be loaded: the command at offset ";
     assert!(text.contains(place) && text.contains("Set 'databases' to at least"), "{text}");
-    let server = folder.server(&options);
+    let server = dir.server(&options);
     assert_eq!(server.client().shown("GET k"), "\"zero\"");
 }

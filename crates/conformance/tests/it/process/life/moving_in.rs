@@ -1,7 +1,7 @@
 //! Data directories of Redis and Valkey: Ochre takes one over, changes the data, and the peer gets
 //! it back.
 
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Program, Server, TempDir};
 
 use super::FILES;
 use crate::persistence::save_format::{digest, fill};
@@ -27,13 +27,13 @@ fn there_and_back(peer: &Program) {
     // "AOF, always" and "AOF, everysec" leave the same files.
     for (files, options) in [FILES[0], FILES[1], FILES[3]] {
         let what = format!("{}, {files}", peer.name());
-        let folder = Folder::new("moving-in");
-        let theirs = folder.run(peer, options);
+        let dir = TempDir::new("moving-in");
+        let theirs = dir.run(peer, options);
         let mut client = theirs.client();
         fill(&mut client);
         let before = contents(&mut client);
         end(theirs);
-        let ours = folder.run(&Program::Ochre, options);
+        let ours = dir.run(&Program::Ochre, options);
         let mut client = ours.client();
         assert_eq!(contents(&mut client), before, "{what}: taken over");
         for line in ["DEL text", "RPUSH list late", "HSET hash late x", "XADD stream * f v"] {
@@ -43,7 +43,7 @@ fn there_and_back(peer: &Program) {
         let changed = contents(&mut client);
         assert_ne!(changed, before, "{what}");
         end(ours);
-        let theirs = folder.run(peer, options);
+        let theirs = dir.run(peer, options);
         assert_eq!(contents(&mut theirs.client()), changed, "{what}: given back");
     }
 }

@@ -1,7 +1,7 @@
 //! The primary fails, its replica is promoted, and the old primary comes back as a replica and
 //! takes over again: with the shared password, and with a user who may only replicate.
 
-use ochre_testkit::{Client, Folder, Server, Value};
+use ochre_testkit::{Client, Server, TempDir, Value};
 
 use super::{ADMIN, FILES, Setup, connect, fill, start};
 use crate::replication::replica::{follow, same, write};
@@ -32,9 +32,9 @@ fn promote(client: &mut Client) {
 }
 
 fn go_through(setup: &Setup<'_>, options: &[&str]) {
-    let folders = [Folder::new("primary"), Folder::new("replica")];
+    let dirs = [TempDir::new("primary"), TempDir::new("replica")];
     let begin = |at: usize| -> (Server, Client) {
-        let server = start(&folders[at], setup, options, false);
+        let server = start(&dirs[at], setup, options, false);
         let client = connect(&server, setup);
         (server, client)
     };

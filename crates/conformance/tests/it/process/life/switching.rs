@@ -5,7 +5,7 @@
 //! was written since is lost.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder};
+use ochre_testkit::{Client, TempDir};
 
 use super::End;
 
@@ -34,12 +34,12 @@ fn switch(client: &mut Client, value: &str) {
 }
 
 fn go_through(is_written: bool) {
-    let folder = Folder::new("switching");
-    let file = folder.join("ochre.conf");
+    let dir = TempDir::new("switching");
+    let file = dir.join("ochre.conf");
     std::fs::write(&file, "appendonly yes\nsave 3600 1000000\n").unwrap();
     let options = [file.to_str().unwrap()];
     for (round, (value, end)) in ROUNDS.iter().enumerate() {
-        let mut server = folder.server(&options);
+        let mut server = dir.server(&options);
         let mut client = server.client();
         for earlier in 0..round {
             let found = client.shown(&format!("MGET before:{earlier} after:{earlier}"));
@@ -74,13 +74,13 @@ fn data_survives_switching_the_aof_with_the_configuration_rewritten() {
 
 #[test]
 fn replayed_keys_and_consumers_are_not_idle_since_1970() {
-    let folder = Folder::new("replay-time");
-    let mut server = folder.server(&["--appendonly", "yes"]);
+    let dir = TempDir::new("replay-time");
+    let mut server = dir.server(&["--appendonly", "yes"]);
     for line in ["XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"] {
         server.client().line(line);
     }
     server.kill();
-    let server = folder.server(&["--appendonly", "yes"]);
+    let server = dir.server(&["--appendonly", "yes"]);
     let mut client = server.client();
     assert!(client.integer("OBJECT IDLETIME s") < 600);
     assert_eq!(client.shown("XPENDING s g IDLE 600000 - + 1"), "[]");

@@ -70,7 +70,7 @@ impl Host for Box<Running> {
         if !self.is_long {
             self.become_long();
         }
-        if self.watch().look_at(now) == Some(Stop::Abandoned) {
+        if self.watch().poll_at(now) == Some(Stop::Abandoned) {
             return Tick::Stop(match (self.worker.runtime.settings.compat, self.kind) {
                 (Compat::Valkey9, Kind::Function) => {
                     "ERR Script killed by user with FUNCTION KILL."
@@ -109,7 +109,7 @@ impl Host for Box<Running> {
             Propagation::Replicas => (true, has_aof),
             Propagation::All => (true, false),
         };
-        if reaches_other && !self.worker.must_obey() {
+        if reaches_other && !self.worker.is_replaying() {
             return false;
         }
 

@@ -22,7 +22,7 @@ pub(super) struct ScriptWatch {
 
 impl ScriptWatch {
     /// Updates the script's state for this time. Returns the reason to stop it, if there is one.
-    pub(super) fn look_at(&self, now_ns: u64) -> Option<Stop> {
+    pub(super) fn poll_at(&self, now_ns: u64) -> Option<Stop> {
         let Self { engine, slow, threshold_ms } = self;
         let elapsed_ns = now_ns.saturating_sub(slow.since_ns);
         if elapsed_ns >= SLOW_NS && !slow.is_listed.swap(true, Ordering::Relaxed) {
@@ -68,7 +68,7 @@ impl Watch for ScriptWatch {
         self.engine.host.ticks_ns()
     }
 
-    fn look(&self, _: u64) -> Option<Stop> {
-        self.look_at(self.now_ns())
+    fn poll(&self, _: u64) -> Option<Stop> {
+        self.poll_at(self.now_ns())
     }
 }

@@ -13,7 +13,7 @@ import org.springframework.util.FileSystemUtils;
 /** A primary, two replicas and three sentinels on this machine. They end with the JVM. */
 final class Servers {
     private static final String PROGRAM = System.getenv().getOrDefault("OCHRE_SERVER", "ochre-server");
-    private static final long PATIENCE_MS = 60_000;
+    private static final long TIMEOUT_MS = 60_000;
 
     private final Path folder = Files.createTempDirectory("spring-shop");
     /** The first is the primary. */
@@ -71,7 +71,7 @@ final class Servers {
     /** Waits until the reply to a command contains a text. */
     private static void await(int port, String command, String text) throws InterruptedException {
         String reply = "";
-        for (long deadline = System.currentTimeMillis() + PATIENCE_MS; !reply.contains(text); Thread.sleep(50)) {
+        for (long deadline = System.currentTimeMillis() + TIMEOUT_MS; !reply.contains(text); Thread.sleep(50)) {
             if (System.currentTimeMillis() > deadline) {
                 throw new IllegalStateException("port " + port + " does not say " + text + ": " + reply);
             }

@@ -3,7 +3,7 @@
 //! The directory is under the system's temporary directory, has a unique name, and is removed on
 //! drop. Unlike a [`Server`]'s own working directory, it survives from one server to the next.
 
-use crate::raw::PATIENCE;
+use crate::raw::TIMEOUT;
 use crate::server::{Program, Server};
 use crate::time::{Instant, sleep};
 use std::fs;
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 /// A temporary directory, removed on drop.
 #[derive(Debug)]
-pub struct Folder(PathBuf);
+pub struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     /// Creates an empty directory. Panics on failure.
     pub fn new(name: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -54,7 +54,7 @@ impl Folder {
     pub fn run_behind(&self, prefix: &[&str], program: &Program, options: &[&str]) -> Server {
         let server = self.start_behind(prefix, program, options);
         let mut client = server.client();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while client.shown("PING") != "PONG" {
             assert!(Instant::now() < deadline, "it does not finish loading");
             sleep(Duration::from_millis(2));
@@ -81,7 +81,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // Leftovers in the temporary directory are harmless.
         drop(fs::remove_dir_all(&self.0));

@@ -27,13 +27,13 @@ const SETTLED: Duration = Duration::from_secs(60);
 
 /// An embedded server's temporary directory, removed on drop.
 #[derive(Debug)]
-pub(crate) struct PrivateFolder {
+pub(crate) struct PrivateDir {
     path: PathBuf,
     /// The lock file, which marks the directory as in use while it is open.
     _lock: File,
 }
 
-impl PrivateFolder {
+impl PrivateDir {
     pub(crate) fn new() -> io::Result<Self> {
         static SWEPT: Once = Once::new();
         let parent = std::env::temp_dir();
@@ -62,7 +62,7 @@ impl PrivateFolder {
     }
 }
 
-impl Drop for PrivateFolder {
+impl Drop for PrivateDir {
     fn drop(&mut self) {
         // A later process tries again.
         drop(std::fs::remove_dir_all(&self.path));
@@ -86,10 +86,10 @@ fn sweep(parent: &Path) {
     }
 }
 
-fn is_abandoned(folder: &Path) -> bool {
+fn is_abandoned(dir: &Path) -> bool {
     // Do not block if the path is a special file, such as a FIFO.
     let flags = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-    match OpenOptions::new().read(true).custom_flags(flags).open(folder.join("lock")) {
+    match OpenOptions::new().read(true).custom_flags(flags).open(dir.join("lock")) {
         Ok(lock) => lock.try_lock().is_ok(),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
@@ -101,25 +101,25 @@ mod tests {
     use std::fs::FileTimes;
     use std::time::SystemTime;
 
-    fn make_old(folder: &Path) {
+    fn make_old(dir: &Path) {
         let long_ago = SystemTime::UNIX_EPOCH + SETTLED;
         let times = FileTimes::new().set_modified(long_ago);
-        File::open(folder).unwrap().set_times(times).unwrap();
+        File::open(dir).unwrap().set_times(times).unwrap();
     }
 
     #[test]
-    fn folders_of_dead_processes_are_removed() {
-        let parent = crate::testing::scratch_folder("private");
-        let live = PrivateFolder::within(&parent).unwrap();
+    fn dirs_of_dead_processes_are_removed() {
+        let parent = crate::testing::scratch_dir("private");
+        let live = PrivateDir::within(&parent).unwrap();
         let dead = parent.join(format!("{PREFIX}1-0"));
         let fresh = parent.join(format!("{PREFIX}1-1"));
         let foreign = parent.join("other");
-        for folder in [&dead, &fresh, &foreign] {
-            std::fs::create_dir(folder).unwrap();
-            File::create(folder.join("lock")).unwrap();
+        for dir in [&dead, &fresh, &foreign] {
+            std::fs::create_dir(dir).unwrap();
+            File::create(dir.join("lock")).unwrap();
         }
-        for folder in [live.path(), &dead, &foreign] {
-            make_old(folder);
+        for dir in [live.path(), &dead, &foreign] {
+            make_old(dir);
         }
         sweep(&parent);
         assert!(!dead.exists());
