@@ -335,7 +335,7 @@ fn mutations(tally: &mut Tally) -> Result<()> {
 fn partitions(_: &mut Tally) -> Result<()> {
     cargo::build_server()?;
     let mut script = Command::new("python3");
-    script.arg(root().join("crates/conformance/partitions/run.py"));
+    script.arg(root().join("tests/conformance/partitions/run.py"));
     succeed(script.arg(cargo::target_dir().join("debug/ochre-server")))?;
     succeed(script.arg(install::peers_bin()?.join("valkey-server")).arg("sentinel:1"))
 }
@@ -374,7 +374,8 @@ fn crates(_: &mut Tally) -> Result<()> {
     cargo::run("clippy -p ochre-server -p ochre-cli --no-default-features --quiet -- -D warnings")?;
     cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
-    let private = "bench conformance features fuzz kit-integrations simulator testkit".split(' ');
+    let private =
+        "bench conformance fuzz kit-integrations simulator testkit workspace-hack".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
     succeed(package.arg("--exclude=xtask"))
 }

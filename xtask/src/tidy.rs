@@ -93,7 +93,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("benchmark", &["base", "cli", "net", "resp"]),
     ("testkit", &["os", "base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),
-    ("features", &[]),
+    ("workspace-hack", &[]),
 ];
 
 /// Files that may hold unsafe code.
@@ -129,23 +129,35 @@ pub(crate) fn run() -> Result<()> {
 /// Compares each crate's dependencies with the table.
 fn edges() -> Result<Vec<String>> {
     let mut complaints = Vec::new();
-    for dir in std::fs::read_dir(root().join("crates"))? {
-        let dir = dir?.path();
+    for dir in crates()? {
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let manifest = dir.join("Cargo.toml");
         let text = std::fs::read_to_string(&manifest)
             .with_context(|| format!("reading {}", manifest.display()))?;
         let Some((_, allowed)) = EDGES.iter().find(|(known, _)| *known == name) else {
-            complaints.push(format!("crates/{name} is not in xtask's table of crates"));
+            complaints.push(format!("the crate {name} is not in xtask's table of crates"));
             continue;
         };
         for import in imports(&text) {
             if !allowed.contains(&import.as_str()) {
-                complaints.push(format!("crates/{name} may not import ochre-{import}"));
+                complaints.push(format!("the crate {name} may not import ochre-{import}"));
             }
         }
     }
     Ok(complaints)
+}
+
+/// The directories of the product's crates and of the test crates.
+fn crates() -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for parent in ["crates", "crates/modules", "tests"] {
+        for entry in std::fs::read_dir(root().join(parent))? {
+            found.push(entry?.path());
+        }
+    }
+
+    found.retain(|path| path.join("Cargo.toml").exists());
+    Ok(found)
 }
 
 /// The workspace crates that a manifest depends on, excluding dev-dependencies.

@@ -1,7 +1,7 @@
 //! The stages that run a peer's own test suite against Ochre: Redis 7.0.15's and Valkey 9.1's.
 //!
 //! Each suite has six parts, and each part is a step. A part's lists are in the suite's directory
-//! of `crates/conformance/upstream`:
+//! of `tests/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
 //! - `skip.txt` and `skip-PART.txt`: tests that never run. Each has its reason.

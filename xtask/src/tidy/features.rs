@@ -23,7 +23,7 @@ pub(super) fn complaints() -> Result<Vec<String>> {
             let wanted = of_workspace.iter().filter(|line| line.starts_with(package));
             complaints.push(format!(
                 "`-p ochre-{name}` builds {line}, but the workspace builds {}: add the missing \
-                 features to crates/features/Cargo.toml",
+                 features to tests/workspace-hack/Cargo.toml",
                 Vec::from_iter(wanted.map(String::as_str)).join(" and ")
             ));
         }

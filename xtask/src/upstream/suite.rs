@@ -1,7 +1,7 @@
 //! The test suites of Redis and Valkey, obtained from Debian's source packages by apt.
 //!
 //! A suite is under `target/upstream/<name>`, and nothing of it is committed. Its lists are the
-//! directory of its name in `crates/conformance/upstream`.
+//! directory of its name in `tests/conformance/upstream`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::debian::Apt;
 use crate::{cargo, install, root, succeed};
 
 /// Directory of the lists.
-const LISTS: &str = "crates/conformance/upstream";
+const LISTS: &str = "tests/conformance/upstream";
 
 /// A peer's own test suite.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use ochre_testkit::scenario::{self, Process};
 use ochre_testkit::{Program, Server};
 
 fn run_all(program: &Program) {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/scenarios");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/server/tests/scenarios");
     for file in std::fs::read_dir(directory).unwrap() {
         let script = std::fs::read_to_string(file.unwrap().path()).unwrap();
         scenario::run(&script, || Process::new(Server::start(program, &[])));

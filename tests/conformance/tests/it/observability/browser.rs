@@ -24,7 +24,7 @@ fn has_time() -> bool {
 
 #[test]
 fn the_javascript_passes_the_type_check() {
-    check_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../console"));
+    check_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/console"));
 }
 
 #[test]
