@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn every_text_has_a_translation_and_none_is_unused() {
         const SERVER: [&str; 4] = [
-            include_str!("../../observe/src/findings.rs"),
+            include_str!("../../observe/src/findings/mod.rs"),
             include_str!("../../observe/src/deletions.rs"),
             include_str!("../../engine/src/maintenance/recording.rs"),
             include_str!("../../server/src/persist/aof/undo.rs"),

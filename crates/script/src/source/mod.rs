@@ -49,7 +49,7 @@ pub(crate) struct Checked {
 impl Checked {
     /// The prelude, which is part of the program.
     pub(crate) fn prelude() -> Self {
-        let text = include_bytes!("prelude.lua").to_vec();
+        let text = include_bytes!("../prelude.lua").to_vec();
         Self { text, tokens: 0, concatenations: 0, longest_string: 0, needs_pack: false }
     }
 

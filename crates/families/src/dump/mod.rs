@@ -376,5 +376,4 @@ fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<Millis>, given: Op
 }
 
 #[cfg(test)]
-#[path = "dump_tests.rs"]
 mod tests;

@@ -583,5 +583,4 @@ pub(crate) fn below(random_bits: u64, bound: usize) -> usize {
 }
 
 #[cfg(test)]
-#[path = "packed_tests.rs"]
 mod tests;

@@ -99,7 +99,7 @@ const EDGES: &[(&str, &[&str])] = &[
 /// Files that may hold unsafe code.
 const UNSAFE: &[&str] = &[
     "crates/base/src/word_lock.rs",
-    "crates/script/src/luau.rs",
+    "crates/script/src/luau/mod.rs",
     "crates/script/src/luau/numbers.rs",
     "crates/script/src/luau/stack.rs",
     "crates/types/src/bitmap/popcount.rs",

@@ -567,5 +567,4 @@ fn write_match(
 }
 
 #[cfg(test)]
-#[path = "search_tests.rs"]
 mod tests;

@@ -320,5 +320,4 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
 }
 
 #[cfg(test)]
-#[path = "bptree_tests.rs"]
 mod tests;

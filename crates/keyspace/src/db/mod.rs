@@ -686,5 +686,4 @@ pub enum Edited {
 }
 
 #[cfg(test)]
-#[path = "db_tests.rs"]
 mod tests;
