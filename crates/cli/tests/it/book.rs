@@ -38,7 +38,7 @@ fn follow_page(path: &Path, ports: [u16; 2]) {
 #[test]
 fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
     let peers = [Program::Redis7, Program::Redis("redis88")];
-    let pages = ["switch.md", "switch.zh-CN.md"];
+    let pages = ["switch.md", "zh-CN/switch.md"];
     for (peer, page) in
         peers.iter().filter(|it| it.is_available()).flat_map(|it| pages.map(|page| (it, page)))
     {
@@ -79,8 +79,8 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
 fn the_books_commands_for_incidents_and_types_run() {
     let files = ["at-3am", "types"].map(|dir| std::fs::read_dir(docs().join(dir)).unwrap());
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
-    let others = "start.md start.zh-CN.md if-you-know-redis.md if-you-know-redis.zh-CN.md \
-        persistence.zh-CN.md expiry.zh-CN.md";
+    let others = "start.md zh-CN/start.md if-you-know-redis.md zh-CN/if-you-know-redis.md \
+        zh-CN/persistence.md zh-CN/expiry.md zh-CN/at-3am.md";
     let functions = std::fs::read_to_string(docs().join("../crates/kit/ochre.lua")).unwrap();
     for page in pages.chain(others.split(' ').map(|name| docs().join(name))) {
         let server = Server::ochre(&["--appendonly", "yes"]);

@@ -135,7 +135,7 @@ fn cases() -> Vec<(Row, rows::Fault)> {
 fn each_row_has_a_fault_and_the_chinese_page_names_the_same_alerts() {
     assert!(!cases().is_empty());
     let alerts = |rows: Vec<Row>| Vec::from_iter(rows.into_iter().map(|row| row.alert));
-    assert_eq!(alerts(rows_of("README.zh-CN")), alerts(PAGES.map(rows_of).concat()));
+    assert_eq!(alerts(rows_of("../zh-CN/at-3am")), alerts(PAGES.map(rows_of).concat()));
     // A row that forgets its last cell would escape the test.
     for page in PAGES {
         let path =
