@@ -160,7 +160,7 @@ fn release_messages(engine: &Engine, new: Option<HeldMessage>) {
         match message.commit_point.outcome() {
             Outcome::Waiting => return,
             Outcome::Committed => {
-                _ = handle.publish(message.reach, &message.channel, &message.payload)
+                _ = handle.publish(message.reach, &message.channel, &message.payload);
             }
             Outcome::Unknown => {}
         }

@@ -21,7 +21,7 @@ macro_rules! scripts {
             const TEXT: &str = concat!(
                 "#!lua", $(" flags=", $flags,)? "\n",
                 include_str!("../scripts/shared.lua"),
-                include_str!(concat!("scripts/", $file, ".lua")),
+                include_str!(concat!("../scripts/", $file, ".lua")),
             );
             Script { text: TEXT, hash: LazyLock::new(|| redis::Script::new(TEXT).get_hash().to_owned()) }
         };)*

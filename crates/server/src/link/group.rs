@@ -286,7 +286,7 @@ impl PeerLink {
             response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
 
         group::with(engine, |machine| {
-            machine.handle_response(&self.address, &request, sent_at, response)
+            machine.handle_response(&self.address, &request, sent_at, response);
         });
         self.client = Some(client);
         Ok(())

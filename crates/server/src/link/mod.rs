@@ -63,6 +63,6 @@ pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<(
     let (lazy_free, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || {
-        replica::LinkThread::new(engine, services, lazy_free).run()
+        replica::LinkThread::new(engine, services, lazy_free).run();
     })
 }

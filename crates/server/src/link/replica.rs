@@ -221,7 +221,7 @@ impl LinkThread {
             LinkError::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
             LinkError::NewId => engine.primary_link.retry_now(),
             LinkError::Failed(Failure::Refused(why)) => {
-                failover::refused(engine, self.version, why)
+                failover::refused(engine, self.version, why);
             }
             _ => {}
         }

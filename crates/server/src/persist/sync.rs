@@ -201,7 +201,7 @@ impl Syncs {
                     match engine.saves.try_claim(Work::Transfer, now.steady_ms / 1000) {
                         Some(_claim) => self.serve(engine, clock, due),
                         None => {
-                            engine.saves.await_idle(Duration::from_millis(POLL_INTERVAL_MS as u64))
+                            engine.saves.await_idle(Duration::from_millis(POLL_INTERVAL_MS as u64));
                         }
                     }
                 }

@@ -251,10 +251,10 @@ impl<const L: usize, const F: usize> Child for Inner<L, F> {
         self.index.counts.move_back_to(k, &mut to.index.counts);
         match (&mut self.children, &mut to.children) {
             (Children::Leaves(children), Children::Leaves(to)) => {
-                to.insert_many(0, children.drain(from..))
+                to.insert_many(0, children.drain(from..));
             }
             (Children::Inners(children), Children::Inners(to)) => {
-                to.insert_many(0, children.drain(from..))
+                to.insert_many(0, children.drain(from..));
             }
             _ => unreachable!("nodes of one level have children of one kind"),
         }

@@ -151,7 +151,7 @@ impl<'a> Shape<'a> {
                 Slot::Key(_, number) => words.push(scope.key(number).into()),
                 // The syntax has these symbols as names.
                 Slot::Value(it) if it.name == "*" || it.name == "$" => {
-                    words.push(it.name.clone().into())
+                    words.push(it.name.clone().into());
                 }
                 Slot::Value(argument) => {
                     let value = choose_value(self.row, argument, &mut self.rng);

@@ -219,7 +219,7 @@ impl<'a> Matcher<'a> {
         match &self.kind {
             Kind::And(children, _) => _ = children.iter().all(should_continue),
             Kind::Or(union) => {
-                _ = union.awake.iter().all(|at| should_continue(&union.children[*at]))
+                _ = union.awake.iter().all(|at| should_continue(&union.children[*at]));
             }
             Kind::Optional(child, _) => _ = should_continue(child),
             _ => {}

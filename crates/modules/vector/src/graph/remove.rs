@@ -25,7 +25,7 @@ impl Graph {
             match duplicate {
                 // The next twin takes the node's place.
                 Some(duplicate) if level == 0 => {
-                    orphans.iter().for_each(|n| self.connect(*n, duplicate, 0))
+                    orphans.iter().for_each(|n| self.connect(*n, duplicate, 0));
                 }
                 _ => self.repair(store, orphans, level),
             }
