@@ -24,6 +24,7 @@ use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
 use crate::state::config::{RuntimeConfig, SettingsRef};
 use crate::state::debug::DebugSwitches;
+use crate::state::diagnostics::Diagnostics;
 use crate::state::failover::Failover;
 use crate::state::group::Group;
 use crate::state::history::History;
@@ -31,7 +32,6 @@ use crate::state::hotkeys::HotKeys;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
-use crate::state::past::Diagnostics;
 use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
@@ -82,7 +82,7 @@ struct Meter {
     rates: Rates,
 }
 
-/// A stopwatch for the periods (spells) in which a condition holds.
+/// A stopwatch for the periods in which a condition holds.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Stopwatch {
     /// Time since which the condition has been true, in steady milliseconds.
@@ -135,7 +135,7 @@ pub struct Engine {
     /// The latency monitor.
     pub(crate) latency: Mutex<LatencyMonitor>,
     /// The recorder, the event list and the mass deletions.
-    pub past: Diagnostics,
+    pub diagnostics: Diagnostics,
     /// The latest key scans of MEMORY PREFIXES, one for each database.
     pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
     meter: Mutex<Meter>,
@@ -242,7 +242,7 @@ impl Engine {
             config: Mutex::new(config),
             logs: Default::default(),
             latency: Mutex::default(),
-            past: Diagnostics::default(),
+            diagnostics: Diagnostics::default(),
             walks: Mutex::default(),
             meter: Mutex::default(),
             over_maxmemory: Mutex::default(),
@@ -410,9 +410,9 @@ impl Engine {
         }
 
         *self.latency.lock() = LatencyMonitor::default();
-        *self.past.recorder.lock() = Default::default();
-        *self.past.events.lock() = Default::default();
-        *self.past.deletions.lock() = Default::default();
+        *self.diagnostics.recorder.lock() = Default::default();
+        *self.diagnostics.events.lock() = Default::default();
+        *self.diagnostics.deletions.lock() = Default::default();
         self.percentiles.lock().clear();
         self.walks.lock().clear();
 

@@ -47,7 +47,7 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     }
     let unix_s = cx.worker.now.unix_ms / 1000;
     let text = phrase!("{0}", words.join(" "));
-    cx.engine.past.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
+    cx.engine.diagnostics.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
 }
 
 /// Checks the deletions of a command that is about to commit, and records a mass deletion.
@@ -61,7 +61,8 @@ pub(crate) fn note_deletion(engine: &Engine, worker: &mut Worker) {
         _ if deleted.flush.is_some() => true,
         Source::Primary => false,
         Source::Clients => {
-            let may_be_rest = worker.now.unix_ms / 1000 <= engine.past.rest_until_s.load(Relaxed);
+            let may_be_rest =
+                worker.now.unix_ms / 1000 <= engine.diagnostics.rest_until_s.load(Relaxed);
             may_be_rest || is_large(deleted)
         }
     };
@@ -106,24 +107,24 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     if !is_large(deleted) {
         // A small DEL counts only as the last command of a listed deletion.
         let commands = client?.commands.load(Relaxed);
-        if !engine.past.deletions.lock().takes_rest(&new, commands) {
+        if !engine.diagnostics.deletions.lock().takes_rest(&new, commands) {
             return None;
         }
     } else if new.verb == Verb::Del {
-        engine.past.rest_until_s.store(new.last_s + PAUSE_MAX_S, Relaxed);
+        engine.diagnostics.rest_until_s.store(new.last_s + PAUSE_MAX_S, Relaxed);
     }
 
     // A flush has freed its memory already.
-    let recorder = engine.past.recorder.lock();
+    let recorder = engine.diagnostics.recorder.lock();
     let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
     drop(recorder);
     new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
 
     let event = |deletion: &Deletion| {
-        let mut events = engine.past.events.lock();
+        let mut events = engine.diagnostics.events.lock();
         events.add(deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())
     };
-    let mut deletions = engine.past.deletions.lock();
+    let mut deletions = engine.diagnostics.deletions.lock();
     if !deletions.has_room_for(new.keys) {
         event(&new);
         return None;
@@ -134,7 +135,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
         deletion.event = event(deletion);
         deletion.hold = engine.host.hold_files(&worker.runtime.settings, deletion);
     } else {
-        engine.past.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
+        engine.diagnostics.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
     }
 
     let holds_aof = deletion.hold.as_ref().is_some_and(|hold| hold.snapshot_s.is_none());

@@ -155,7 +155,7 @@ pub(crate) fn cleared_offset(engine: &Engine) -> Option<u64> {
 /// INFO and to the doctor. `unix_s` is the time of the copy.
 pub fn note_copy(engine: &Engine, file: String, unix_s: i64) {
     let text = phrase!("The data before a full synchronization is kept in {0}", file);
-    engine.past.events.lock().add(unix_s, Kind::Replication, text, Who::default());
+    engine.diagnostics.events.lock().add(unix_s, Kind::Replication, text, Who::default());
     let keys = survey(engine, Reach::Within(0)).counts.keys();
     *engine.history.set_aside.lock() = Some(SafetyCopyFile { file, keys, unix_s });
 }

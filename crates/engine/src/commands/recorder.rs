@@ -177,7 +177,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let step_s = number(args[2])?;
     let since_s = number::<i64>(args[3])?.saturating_sub(now.date_s(0));
     let samples: Vec<Sample> =
-        cx.engine.past.recorder.lock().samples(step_s, since_s).cloned().collect();
+        cx.engine.diagnostics.recorder.lock().samples(step_s, since_s).cloned().collect();
     let columns = [&FIRST[..], &COUNTERS, &["latency-buckets", "loop-busy-ms"]].concat();
 
     let mut reply = cx.reply();
@@ -219,7 +219,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn events(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let events = cx.engine.past.events.lock().latest(number(args[2])?);
+    let events = cx.engine.diagnostics.events.lock().latest(number(args[2])?);
     let mut reply = cx.reply();
     reply.array(events.len());
     for event in events {
@@ -270,7 +270,7 @@ fn slow(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let deletions = cx.engine.past.deletions.lock().all().to_vec();
+    let deletions = cx.engine.diagnostics.deletions.lock().all().to_vec();
     let hold_s = cx.runtime().settings.backup.recovery_hold_s;
 
     let mut reply = cx.reply();
@@ -335,7 +335,7 @@ const BUSY: ReplyError =
     ReplyError::fixed("ERR A recovery is running. RECOVER LIST shows its progress");
 
 fn forget(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let mut deletions = cx.engine.past.deletions.lock();
+    let mut deletions = cx.engine.diagnostics.deletions.lock();
     let id = number(args[2])?;
     if deletions.find(id).ok_or(UNKNOWN)?.is_busy() {
         return Err(BUSY);
@@ -360,7 +360,7 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn begin(cx: &mut Context<'_>, id: u64, is_preview: bool) -> Result {
     let user = cx.session.access.user.as_ref().map(Arc::clone).ok_or(UNKNOWN)?;
-    let mut deletions = cx.engine.past.deletions.lock();
+    let mut deletions = cx.engine.diagnostics.deletions.lock();
     if deletions.all().iter().any(Deletion::is_busy) {
         return Err(BUSY);
     }
@@ -370,7 +370,7 @@ fn begin(cx: &mut Context<'_>, id: u64, is_preview: bool) -> Result {
     let deletion = deletion.clone();
     drop(deletions);
     if let Err(error) = cx.engine.host.undo(cx.engine, deletion, user, &cx.session.info) {
-        if let Some(deletion) = cx.engine.past.deletions.lock().find(id) {
+        if let Some(deletion) = cx.engine.diagnostics.deletions.lock().find(id) {
             deletion.job = before;
         }
         return Err(error);

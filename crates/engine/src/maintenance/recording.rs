@@ -16,7 +16,7 @@ use ochre_observe::words::Phrase;
 
 use crate::actions::survey;
 use crate::engine::Engine;
-use crate::state::past::{ObservedState, Totals};
+use crate::state::diagnostics::{ObservedState, Totals};
 use crate::state::primary_link::LinkState;
 
 /// Adds a sample and the events since the last call.
@@ -24,16 +24,16 @@ pub fn record(engine: &Engine, now: Now) {
     survey::renew(engine, now);
     let (totals, slowest_ns) = totals(engine, now);
     let observed_state = observed_state(engine);
-    let before = engine.past.last.lock().take();
+    let before = engine.diagnostics.last.lock().take();
     if let Some((totals_before, situation_before)) = before {
         let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
         let sample = Sample { slowest_us, ..sample(engine, &totals_before, &totals) };
-        engine.past.recorder.lock().add(&sample);
+        engine.diagnostics.recorder.lock().add(&sample);
         for (kind, text) in changes(&situation_before, &observed_state) {
-            engine.past.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
+            engine.diagnostics.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
         }
     }
-    *engine.past.last.lock() = Some((totals, observed_state));
+    *engine.diagnostics.last.lock() = Some((totals, observed_state));
 }
 
 /// Reads the counters, and takes the time of the slowest command in nanoseconds.

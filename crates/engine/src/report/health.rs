@@ -37,7 +37,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
         fields!(out, CERTIFICATE_EXPIRY_TIME: expiry_s);
     }
 
-    let deletions = engine.past.deletions.lock();
+    let deletions = engine.diagnostics.deletions.lock();
     if let Some(oldest) = deletions.all().iter().find(|deletion| deletion.hold.is_some()) {
         fields!(out, RECOVERABLE_SINCE_TIME: oldest.began_s());
     }
@@ -86,10 +86,10 @@ fn symptoms(server: &Observed, out: &mut Report) {
 /// Reports what the replicas have gone through lately.
 fn replication(server: &Observed, out: &mut Report) {
     let now_ms = server.now.steady_ms;
-    let past = &server.engine.past;
+    let diagnostics = &server.engine.diagnostics;
     fields!(out,
-        FULL_SYNCS_LAST_HOUR: past.full_syncs_since(now_ms - 3_600_000),
-        HAS_SYNCED_A_REPLICA: i64::from(past.full_syncs_since(i64::MIN) > 0),
+        FULL_SYNCS_LAST_HOUR: diagnostics.full_syncs_since(now_ms - 3_600_000),
+        HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(i64::MIN) > 0),
     );
     if let Some(copy) = &*server.engine.history.set_aside.lock() {
         fields!(out, SET_ASIDE_KEYS: copy.keys);
@@ -172,10 +172,16 @@ pub fn findings(engine: &'static Engine) -> Vec<Finding> {
 }
 
 fn findings_in(engine: &Engine, now: Now, report: &Report) -> Vec<Finding> {
-    let deletions = &engine.past.deletions.lock().all().to_vec();
+    let deletions = &engine.diagnostics.deletions.lock().all().to_vec();
     let unix_s = now.unix_ms / 1000;
     let steady_s = now.steady_ms / 1000;
-    find(&Evidence { report, recorder: &engine.past.recorder.lock(), deletions, unix_s, steady_s })
+    find(&Evidence {
+        report,
+        recorder: &engine.diagnostics.recorder.lock(),
+        deletions,
+        unix_s,
+        steady_s,
+    })
 }
 
 /// The text of `/metrics`.

@@ -10,7 +10,7 @@
 //! SELECT, failed commands) are appended afterwards without a lock. Their order relative to a cut
 //! affects only the selected database, which the log records with the bytes.
 //!
-//! **Privileges.** The primary's commands are obeyed ([`crate::request::obey`]). Keys do not expire
+//! **Privileges.** The primary's commands are never refused ([`crate::request::replayed`]). Keys do not expire
 //! for it: it deletes them itself, and until then its commands may rely on them.
 //!
 //! Failure: a failing command is reported and skipped, as in Redis and Valkey. Its bytes still
@@ -31,7 +31,7 @@ use crate::actions::tracking;
 use crate::engine::Engine;
 use crate::request::batch::{Processed, process};
 use crate::request::delivery;
-use crate::request::obey::allow_all;
+use crate::request::replayed::allow_all;
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
 use crate::state::primary_link::BatchLock;

@@ -17,8 +17,8 @@ use crate::actions::output_limit;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::detach::SLOW_NS;
-use crate::request::obey;
 use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
+use crate::request::replayed;
 use crate::request::run::{Step, execute};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
@@ -312,16 +312,16 @@ fn run_all(
         let reply_start = cx.out.end();
         let pending = cx.out.pending();
         if is_replaying {
-            obey::begin(cx, command.row, &input[consumed..command.end]);
+            replayed::begin(cx, command.row, &input[consumed..command.end]);
         }
 
         // A TTL counts from now, however long the commands before took.
         cx.worker.catch_up(engine, start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
         if is_replaying && step == Step::Wait {
-            obey::put_back(cx, command.end - consumed);
+            replayed::put_back(cx, command.end - consumed);
         } else if is_replaying {
-            obey::end(cx, reply_start);
+            replayed::end(cx, reply_start);
         }
         debug_assert!(cx.worker.work.ready.is_empty(), "{:?} left blocked clients", command.row);
 
@@ -374,8 +374,8 @@ fn run_all(
 
     if cx.worker.source == Source::Primary && consumed < input.len() {
         // Empty lines are not commands, but they count for the replication offset.
-        obey::begin(cx, None, &input[consumed..]);
-        obey::end(cx, usize::MAX);
+        replayed::begin(cx, None, &input[consumed..]);
+        replayed::end(cx, usize::MAX);
     }
     input.len()
 }

@@ -1,5 +1,5 @@
 //! Commands from files: the append-only file, and the libraries of functions in a snapshot. They run through the
-//! same path as those of clients, and must be obeyed ([`crate::request::obey`]).
+//! same path as those of clients, and are never refused ([`crate::request::replayed`]).
 
 use ochre_base::clock::Now;
 use ochre_command::ReplyError;
@@ -10,7 +10,7 @@ use ochre_resp::{Output, Parser, push_command};
 
 use crate::engine::Engine;
 use crate::request::batch::process;
-use crate::request::obey::allow_all;
+use crate::request::replayed::allow_all;
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
 use crate::worker::{Source, Worker};

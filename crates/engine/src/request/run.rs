@@ -15,7 +15,7 @@ use crate::request::admit::{self, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
-use crate::request::{blocking, detach, obey, services, watch};
+use crate::request::{blocking, detach, replayed, services, watch};
 use crate::session::{Queued, ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
@@ -414,7 +414,7 @@ fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
 #[cold]
 fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
     if cx.worker.is_replaying() {
-        obey::note(cx, row, true, error);
+        replayed::note(cx, row, true, error);
     }
 
     if row.is_some_and(|row| row.spec.flags.contains(Flags::RUNS_QUEUE)) {
@@ -447,7 +447,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
 #[cold]
 pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
     if cx.worker.is_replaying() {
-        obey::note(cx, Some(row), false, error);
+        replayed::note(cx, Some(row), false, error);
     }
     cx.reply().error(error.0.as_bytes());
     cx.count_error(Some(row), false, error);

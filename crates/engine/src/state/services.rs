@@ -1,6 +1,6 @@
 //! The services of the families ([`Service`]), and the clients that wait for them.
 //!
-//! No thread waits here. A client leaves a waker and is put back, in three cases:
+//! No thread waits here. A client leaves a waker and retries later, in three cases:
 //!
 //! - `QUERIES_MAX` queries are running. A slow query occupies a spare thread, and the other
 //!   commands must find one too.

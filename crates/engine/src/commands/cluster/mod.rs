@@ -359,7 +359,7 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "countkeysinslot" => return count_keys(cx, args),
         "getkeysinslot" => return name_keys(cx, args, row, &view),
         "flushslot" => return flush_slot(cx, args),
-        _ if cx.worker.is_replaying() => return replicate::obey(cx, args, row, handle),
+        _ if cx.worker.is_replaying() => return replicate::replayed(cx, args, row, handle),
         // An import takes shard locks, which a transaction or a script may hold already.
         "syncslots" if cx.held.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));

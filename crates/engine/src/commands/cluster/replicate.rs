@@ -215,7 +215,7 @@ impl NextStep for MigrationStep {
 /// Handles a CLUSTER subcommand from the primary or from the AOF that changes no keys.
 ///
 /// Valkey also replicates SYNCSLOTS. That needs no action: imported keys arrive as ordinary writes.
-pub(super) fn obey(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Handle) -> Result {
+pub(super) fn replayed(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Handle) -> Result {
     if cx.worker.source != Source::Primary {
         return Ok(());
     }

@@ -181,7 +181,7 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
     cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
     // A download of the snapshot, as by `ochre-cli --rdb`, makes no replica.
     if !cx.session.replconf_options.rdb_only {
-        cx.engine.past.note_full_sync(cx.worker.now.steady_ms);
+        cx.engine.diagnostics.note_full_sync(cx.worker.now.steady_ms);
     }
 
     let epoch = cx.engine.history.epoch();

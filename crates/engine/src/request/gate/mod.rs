@@ -34,7 +34,7 @@ pub(crate) use self::script::ScriptState;
 pub(crate) type Origins = u8;
 /// A client sent the command.
 const CLIENT: Origins = 1;
-/// The command comes from the primary or from a file ([`crate::request::obey`]).
+/// The command comes from the primary or from a file ([`crate::request::replayed`]).
 const STREAM: Origins = 1 << 1;
 /// EXEC runs the command, which passed the gate when it was queued.
 pub(crate) const EXEC: Origins = 1 << 2;

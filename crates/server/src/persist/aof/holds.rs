@@ -96,7 +96,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
 pub(super) fn mark(engine: &Engine, directory: Option<&Directory>, name: &str, marks: &[Mark]) {
     for records in marks.chunk_by(|(one, _), (other, _)| one == other) {
         let id = records[0].0;
-        let deletion = engine.past.deletions.lock().find(id).cloned();
+        let deletion = engine.diagnostics.deletions.lock().find(id).cloned();
         let Some(deletion @ Deletion { hold: Some(hold), .. }) = &deletion else { continue };
         let lines = String::from_iter(records.iter().map(|(_, record)| mark_line(name, record)));
         let noted = match directory {
@@ -238,7 +238,7 @@ pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
             )),
         }
     }
-    engine.past.deletions.lock().take_up(deletions);
+    engine.diagnostics.deletions.lock().take_up(deletions);
     follow(&aof.state(), engine);
 }
 
@@ -272,12 +272,12 @@ fn paths_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn held(engine: &Engine) -> Vec<(Deletion, Hold)> {
-    let deletions = engine.past.deletions.lock();
+    let deletions = engine.diagnostics.deletions.lock();
     deletions.all().iter().filter_map(|it| Some((it.clone(), it.hold.clone()?))).collect()
 }
 
 fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
-    engine.past.deletions.lock().take_hold(id)
+    engine.diagnostics.deletions.lock().take_hold(id)
 }
 
 /// Adds the AOF's new incremental files to each set of retained files that they continue.
@@ -285,7 +285,7 @@ pub(super) fn follow(state: &State, engine: &Engine) {
     for (deletion, hold) in held(engine).into_iter().filter(|(_, hold)| hold.snapshot_s.is_none()) {
         // The first mark creates the directory, with all files that exist by then.
         let is_exact = !disk::may_exist(&hold.dir) || extend(state, &hold.dir).is_some();
-        let mut deletions = engine.past.deletions.lock();
+        let mut deletions = engine.diagnostics.deletions.lock();
         if let Some(hold) = deletions.find(deletion.id).and_then(|it| it.hold.as_mut()) {
             hold.is_exact = is_exact;
         }
@@ -319,7 +319,7 @@ pub(crate) fn remove_expired(engine: &Engine, aof: &Aof) {
     const MARKED_AFTER_S: i64 = 60;
     loop {
         // The list's lock is released before any file is removed.
-        let trimmed = engine.past.deletions.lock().trim();
+        let trimmed = engine.diagnostics.deletions.lock().trim();
         let Some(deletion) = trimmed else { break };
         if let Some(hold) = deletion.hold {
             remove(&hold.dir);

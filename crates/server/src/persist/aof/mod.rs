@@ -205,7 +205,7 @@ impl State {
         self.other_bytes = self.size();
         self.writer = None;
         engine.log.unpin(PIN);
-        engine.past.deletions.lock().close();
+        engine.diagnostics.deletions.lock().close();
     }
 
     /// Fails if the files may lack data.

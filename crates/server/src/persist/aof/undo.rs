@@ -389,7 +389,7 @@ impl Transfer {
     }
 
     fn publish(&self) {
-        if let Some(deletion) = self.engine.past.deletions.lock().find(self.id) {
+        if let Some(deletion) = self.engine.diagnostics.deletions.lock().find(self.id) {
             deletion.job = Some(self.job.clone());
         }
     }
@@ -413,7 +413,7 @@ impl Transfer {
             };
             log::warning(&text.to_string());
             let unix_s = self.engine.host.now().unix_ms / 1000;
-            self.engine.past.events.lock().add(unix_s, Kind::Deletion, text, who);
+            self.engine.diagnostics.events.lock().add(unix_s, Kind::Deletion, text, who);
         }
         self.job.outcome = Some(outcome.map_err(|error| error.to_string()));
         self.publish();

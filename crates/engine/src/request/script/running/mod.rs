@@ -49,7 +49,7 @@ use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::{Local, lookup};
-use crate::request::{self, detach, obey, run};
+use crate::request::{self, detach, replayed, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
 use crate::state::registry::{Row, Run};
@@ -294,7 +294,7 @@ pub(crate) fn run(
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
         if cx.worker.is_replaying() {
-            obey::note(cx, Some(row), false, &error);
+            replayed::note(cx, Some(row), false, &error);
         }
         if !counted {
             cx.count_error(Some(row), false, &error);

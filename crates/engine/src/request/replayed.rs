@@ -1,4 +1,4 @@
-//! Commands that must be obeyed: those of the primary's stream and of files.
+//! Replayed commands: those of the primary's stream and of files.
 //!
 //! Their effects belong to the data set already. So they bypass authentication, ACLs, size and
 //! memory limits, and the checks of role, replica count and disk errors. The gate refuses only
