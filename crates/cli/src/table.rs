@@ -70,7 +70,7 @@ pub struct Directive {
     /// The default value.
     pub default: String,
     /// The feature that a non-default value needs and Ochre lacks; empty if none.
-    pub missing: String,
+    pub missing_feature: String,
 }
 
 impl Table {
@@ -93,7 +93,9 @@ impl Table {
                     command = Some(entry);
                 }
                 (0, kind) if kind == "directive" => {
-                    table.directives.insert(next(), Directive { default: next(), missing: next() });
+                    table
+                        .directives
+                        .insert(next(), Directive { default: next(), missing_feature: next() });
                 }
                 (0, kind) if kind == "category" => table.categories.push(next()),
                 (0, _) => {}

@@ -56,6 +56,7 @@ pub(crate) fn spans(line: &[u8]) -> Vec<Span> {
 impl Span {
     /// The unquoted word. With `continues`, the word may extend past a closing quote, as in Valkey.
     pub(crate) fn word(&self, line: &[u8], continues: bool) -> Option<Word> {
+        // `split_in_place` refuses text right after a closing quote, so each part is unquoted alone.
         let ends = self.closings.iter().copied().filter(|_| continues).chain([self.range.end]);
         let mut word = Word::new();
         let mut start = self.range.start;

@@ -38,7 +38,7 @@ fn table() -> Table {
         for name in directive.names() {
             table.directives.insert(
                 name.into(),
-                Directive { default: default.into(), missing: missing.into() },
+                Directive { default: default.into(), missing_feature: missing.into() },
             );
             candidates.push(name);
         }

@@ -13,7 +13,7 @@ use ochre_base::memory::{Uncounted, occupied};
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
-use ochre_replication::group::{Grant, Status};
+use ochre_replication::group::{PsyncGrant, Status};
 use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
 
@@ -154,7 +154,7 @@ pub struct ReplconfOptions {
     /// The replica is a candidate that catches up before it leads its group.
     pub is_catching_up: bool,
     /// The group's consent to the link, for the reply to PSYNC.
-    pub grant: Option<Grant>,
+    pub grant: Option<PsyncGrant>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.

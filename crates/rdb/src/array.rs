@@ -45,10 +45,10 @@ pub(crate) fn save(out: &mut Vec<u8>, array: &dyn ModuleValue, dialect: &Dialect
 /// Reads the header fields that precede an array's first element.
 fn head<R: Read>(input: &mut Input<R>) -> Result<Vec<u64>> {
     let count = input.count(3)? as u64;
-    let has_insertion = input.len()?;
+    let has_insertion = input.read_len()?;
     match has_insertion {
         0 => Ok(vec![count, 0]),
-        1 => Ok(vec![count, 1, input.len()?]),
+        1 => Ok(vec![count, 1, input.read_len()?]),
         _ => Err(BROKEN),
     }
 }
@@ -64,7 +64,7 @@ pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>
         }
         // After the head, indices and values alternate, beginning with an index.
         is_value = !is_value;
-        match (is_value, input.len()?) {
+        match (is_value, input.read_len()?) {
             (false, index) => Ok(Part::Integer(index)),
             (true, STRING | SHORT_STRING) => Ok(Part::String(input.string()?.into())),
             (true, INTEGER) => Ok(Part::Integer(u64::from_le_bytes(input.array()?))),
@@ -78,8 +78,8 @@ pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>
 pub(crate) fn skip<R: Read>(input: &mut Input<R>) -> Result<()> {
     array_type()?;
     for _ in 0..head(input)?[0] {
-        let _index = input.len()?;
-        match input.len()? {
+        let _index = input.read_len()?;
+        match input.read_len()? {
             STRING | SHORT_STRING => input.skip_string()?,
             INTEGER | DOUBLE => input.skip(8)?,
             _ => return Err(BROKEN),

@@ -61,8 +61,8 @@ pub(crate) fn put(out: &mut Vec<u8>, seen: &Idempotence, dialect: &Dialect) {
 pub(crate) fn read(content: &[u8]) -> Result<Idempotence> {
     let mut input = Input::of_slice(content);
     let mut seen = read_limits(&mut input)?;
-    let added = input.len()?;
-    let duplicates = input.len()?;
+    let added = input.read_len()?;
+    let duplicates = input.read_len()?;
     for _ in 0..input.count(LEAST)? {
         let producer = input.string()?;
         read_message(&mut input, &producer, &mut seen)?;
@@ -82,8 +82,8 @@ pub(crate) fn read_of_redis<R: Read>(input: &mut Input<R>) -> Result<Option<Idem
             read_message(input, &producer, &mut seen)?;
         }
     }
-    seen.added = input.len()?;
-    seen.duplicates = input.len()?;
+    seen.added = input.read_len()?;
+    seen.duplicates = input.read_len()?;
     let unused = Idempotence::default();
     let is_used = seen.added != 0
         || seen.message_count() != 0
@@ -93,7 +93,7 @@ pub(crate) fn read_of_redis<R: Read>(input: &mut Input<R>) -> Result<Option<Idem
 }
 
 fn read_limits<R: Read>(input: &mut Input<R>) -> Result<Idempotence> {
-    let mut limit = |max: u64| match input.len()? {
+    let mut limit = |max: u64| match input.read_len()? {
         n if (1..=max).contains(&n) => u32::try_from(n).map_err(|_| BROKEN),
         _ => Err(BROKEN),
     };
@@ -108,7 +108,7 @@ fn read_message<R: Read>(
     seen: &mut Idempotence,
 ) -> Result<()> {
     let message = input.string()?;
-    let id = StreamId::new(input.len()?, input.len()?);
+    let id = StreamId::new(input.read_len()?, input.read_len()?);
     // At time 0 nothing has expired. The next message drops expired IDs.
     seen.record(producer, &message, id, 0);
     Ok(())

@@ -83,9 +83,9 @@ fn put_part(out: &mut Vec<u8>, part: &Part<'_>, dialect: &Dialect) {
 
 /// Reads one tagged field of a module value; `None` at the end marker.
 fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
-    Ok(Some(match input.len()? {
+    Ok(Some(match input.read_len()? {
         END => return Ok(None),
-        SIGNED | UNSIGNED => Part::Integer(input.len()?),
+        SIGNED | UNSIGNED => Part::Integer(input.read_len()?),
         FLOAT => Part::Float(f32::from_le_bytes(input.array()?)),
         DOUBLE => Part::Double(f64::from_le_bytes(input.array()?)),
         STRING => Part::String(input.string()?.into()),
@@ -95,9 +95,9 @@ fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
 
 /// Loads the value that comes next, from its ID on.
 pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>> {
-    let known = find(input.len()?)?;
+    let known = find(input.read_len()?)?;
     let value = load_parts(known, || read_part(input)?.ok_or(BROKEN))?;
-    if input.len()? == END { Ok(value) } else { Err(BROKEN) }
+    if input.read_len()? == END { Ok(value) } else { Err(BROKEN) }
 }
 
 /// Runs a type's loader on the parts that `next` reads.
@@ -118,7 +118,7 @@ pub(crate) fn load_parts(
 
 /// Reads a module's auxiliary data, from its ID on.
 pub(crate) fn load_aux<R: Read>(input: &mut Input<R>) -> Result<ModuleAux> {
-    let id = input.len()?;
+    let id = input.read_len()?;
     let mut parts = Vec::new();
     while let Some(part) = read_part(input)? {
         parts.push(part);
@@ -129,9 +129,9 @@ pub(crate) fn load_aux<R: Read>(input: &mut Input<R>) -> Result<ModuleAux> {
 /// Skips the tagged fields of a module value.
 pub(crate) fn skip_parts<R: Read>(input: &mut Input<R>) -> Result<()> {
     loop {
-        match input.len()? {
+        match input.read_len()? {
             END => return Ok(()),
-            SIGNED | UNSIGNED => drop(input.len()?),
+            SIGNED | UNSIGNED => drop(input.read_len()?),
             FLOAT => input.skip(4)?,
             DOUBLE => input.skip(8)?,
             STRING => input.skip_string()?,

@@ -204,7 +204,7 @@ pub fn key_of(bytes: &[u8]) -> Result<Vec<u8>> {
         match input.byte()? {
             opcode::EXPIRE_MS => input.skip(8)?,
             opcode::EXPIRE_S => input.skip(4)?,
-            opcode::IDLE => drop(input.len()?),
+            opcode::IDLE => drop(input.read_len()?),
             opcode::FREQUENCY => input.skip(1)?,
             opcode::AUX => {
                 input.skip_string()?;
@@ -377,7 +377,7 @@ impl<R: Read> RdbReader<R> {
                     let at_s = i64::from(i32::from_le_bytes(input.array()?));
                     meta.expire_at_ms = Some(at_s * 1000);
                 }
-                opcode::IDLE => meta.idle_s = Some(input.len()?),
+                opcode::IDLE => meta.idle_s = Some(input.read_len()?),
                 opcode::FREQUENCY => meta.frequency = Some(input.byte()?),
                 opcode::AUX => {
                     self.stage = Stage::Fact;
@@ -470,7 +470,7 @@ impl<R: Read> RdbReader<R> {
             match what {
                 opcode::EXPIRE_MS => input.skip(8)?,
                 opcode::EXPIRE_S => input.skip(4)?,
-                opcode::IDLE => drop(input.len()?),
+                opcode::IDLE => drop(input.read_len()?),
                 opcode::FREQUENCY => input.skip(1)?,
                 opcode::AUX => {
                     self.stage = Stage::Fact;
@@ -503,11 +503,15 @@ impl<R: Read> RdbReader<R> {
         };
         let input = &mut self.input;
         Ok(match what {
-            opcode::SELECT_DB => Item::Select(input.len()?),
-            opcode::RESIZE_DB => Item::Resize { keys: input.len()?, expires: input.len()? },
-            opcode::SLOT_INFO => {
-                Item::SlotInfo { slot: input.len()?, keys: input.len()?, expires: input.len()? }
+            opcode::SELECT_DB => Item::Select(input.read_len()?),
+            opcode::RESIZE_DB => {
+                Item::Resize { keys: input.read_len()?, expires: input.read_len()? }
             }
+            opcode::SLOT_INFO => Item::SlotInfo {
+                slot: input.read_len()?,
+                keys: input.read_len()?,
+                expires: input.read_len()?,
+            },
             opcode::FUNCTION => Item::Function(input.string()?),
             opcode::FUNCTION_PRE_RELEASE => return Err(LoadError::PreReleaseFunction),
             opcode::MODULE_AUX => Item::ModuleAux(module::load_aux(input)?),
@@ -525,8 +529,8 @@ impl<R: Read> RdbReader<R> {
         }
         let mut ranges = Vec::new();
         for _ in 0..self.input.count(2)? {
-            let first = self.input.len()?;
-            let last = self.input.len()?;
+            let first = self.input.read_len()?;
+            let last = self.input.read_len()?;
             if first > last || last >= SLOTS || ranges.len() as u64 >= SLOTS {
                 return Err(BROKEN);
             }

@@ -49,7 +49,7 @@ pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> 
             input.skip(WORD)
         }),
         kind::LIST_QUICKLIST_2 => each(input, 1, |input| {
-            input.len()?;
+            input.read_len()?;
             input.skip_string()
         }),
         kind::VALKEY_HASH_EXPIRY if family == Family::Valkey => each(input, 2, |input| {
@@ -89,7 +89,7 @@ fn each<R: Read>(
 }
 
 fn field_with_expiry<R: Read>(input: &mut Input<R>) -> Result<()> {
-    input.len()?;
+    input.read_len()?;
     input.skip_string()?;
     input.skip_string()
 }
@@ -111,17 +111,17 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
     // The length and the last id; then the first id, the greatest deleted one and the entries ever added.
     let numbers = if kind == kind::STREAM_1 { 3 } else { 8 };
     for _ in 0..numbers {
-        input.len()?;
+        input.read_len()?;
     }
 
     each(input, 4, |input| {
         input.skip_string()?;
         for _ in 0..if kind == kind::STREAM_1 { 2 } else { 3 } {
-            input.len()?;
+            input.read_len()?;
         }
         each(input, STREAM_ID + WORD + 1, |input| {
             input.skip(STREAM_ID + WORD)?;
-            input.len().map(drop)
+            input.read_len().map(drop)
         })?;
         each(input, WORD + 2, |input| {
             input.skip_string()?;
@@ -144,7 +144,7 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
 /// Skips a module's value. An unknown type fails only after the value is skipped, so the caller can
 /// continue.
 fn module_value<R: Read>(input: &mut Input<R>) -> Result<()> {
-    let id = input.len()?;
+    let id = input.read_len()?;
     module::skip_parts(input)?;
     module::find(id).map(drop)
 }

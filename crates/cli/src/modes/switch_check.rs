@@ -133,7 +133,7 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
         // The commands and keys of built-in modules are checked like all others.
         if let Some((_, prefix)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
             let words = field(module, "args").and_then(|it| it.items()).unwrap_or_default();
-            for argument in lacking(prefix, &Vec::from_iter(words.iter().map(string))) {
+            for argument in refused_arguments(prefix, &Vec::from_iter(words.iter().map(string))) {
                 findings.problems.insert(format!(
                     "The module {name} is loaded with the argument {argument}, which Ochre lacks"
                 ));
@@ -169,29 +169,32 @@ fn index_problem(_: &ochre_resp::parse::Value) -> Option<String> {
 }
 
 /// The arguments of a module that the server would refuse. `ON_TIMEOUT` stands for `search-on-timeout`.
-fn lacking<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
-    let letters = |name: &str| name.replace(['-', '_'], "").to_lowercase();
+fn refused_arguments<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
+    let normalize = |name: &str| name.replace(['-', '_'], "").to_lowercase();
     let find = |word: &str| {
-        let is_it =
-            |name: &str| name.strip_prefix(prefix).is_some_and(|it| letters(it) == letters(word));
+        let is_it = |name: &str| {
+            name.strip_prefix(prefix).is_some_and(|it| normalize(it) == normalize(word))
+        };
         OCHRE.directives.iter().find(|(name, _)| is_it(name)).map(|(_, directive)| directive)
     };
     let mut words = words.iter().peekable();
-    let mut lacking = Vec::new();
+    let mut refused_arguments = Vec::new();
     while let Some(name) = words.next() {
         let value = words.next_if(|next| find(next).is_none());
-        if !find(name).is_some_and(|it| it.missing.is_empty() || value == Some(&it.default)) {
-            lacking.push(name.as_str());
+        // A directive whose feature Ochre lacks is accepted only with its default value.
+        if !find(name).is_some_and(|it| it.missing_feature.is_empty() || value == Some(&it.default))
+        {
+            refused_arguments.push(name.as_str());
         }
     }
-    lacking
+    refused_arguments
 }
 
 #[test]
 fn arguments_of_modules_are_known_by_their_directives() {
     let line = "NOGC DEFAULT_DIALECT 2 MINSTEMLEN 4 MULTI_TEXT_SLOP 5 NOTHING 1";
     let words = Vec::from_iter(line.split(' ').map(String::from));
-    assert_eq!(lacking("search-", &words), ["MULTI_TEXT_SLOP", "NOTHING"]);
+    assert_eq!(refused_arguments("search-", &words), ["MULTI_TEXT_SLOP", "NOTHING"]);
 }
 
 fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
@@ -206,10 +209,10 @@ fn configuration(connection: &mut Connection, _: &Target, findings: &mut Finding
         };
 
         match OCHRE.directives.get(&name) {
-            Some(it) if !it.missing.is_empty() && !is(&it.default) => {
+            Some(it) if !it.missing_feature.is_empty() && !is(&it.default) => {
                 findings.problems.insert(format!(
                     "The directive {name} is set, and needs what Ochre lacks: {}",
-                    it.missing
+                    it.missing_feature
                 ));
             }
             Some(_) => {}

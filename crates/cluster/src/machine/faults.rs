@@ -21,8 +21,8 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Whether received messages of this type are dropped.
-    pub(super) fn drops(&self, number: u16) -> bool {
-        self.filter.is_some_and(|filter| filter == ALL_TYPES || filter == i64::from(number))
+    pub(super) fn drops(&self, type_code: u16) -> bool {
+        self.filter.is_some_and(|filter| filter == ALL_TYPES || filter == i64::from(type_code))
     }
 }
 
@@ -31,7 +31,9 @@ impl Machine {
     pub(super) fn inject(&mut self, name: &[u8], args: &[&[u8]]) -> Option<Outcome> {
         let faults = &mut self.faults;
         match (name, args) {
-            (b"drop-cluster-packet-filter", [number]) => faults.filter = Some(parse_i64(number)?),
+            (b"drop-cluster-packet-filter", [type_code]) => {
+                faults.filter = Some(parse_i64(type_code)?)
+            }
             (b"close-cluster-link-on-packet-drop", [on]) => faults.closes_on_drop = *on != b"0",
             (b"disable-cluster-random-ping", [on]) => faults.no_random_ping = *on != b"0",
             (b"disable-cluster-reconnection", [on]) => faults.no_reconnection = *on != b"0",

@@ -75,8 +75,8 @@ impl Machine {
         let paused = if is_paused { message_flags::PAUSED } else { 0 };
         let header = Some(self.header(paused | message_flags::EXTENSIONS));
         let body = Body::Heartbeat { kind, gossip: self.gossip(to), extensions };
-        let number = body.number();
-        self.send(link, number, &Message { header, body }.encode().into());
+        let type_code = body.type_code();
+        self.send(link, type_code, &Message { header, body }.encode().into());
         if let Some(to) = to
             && kind != Heartbeat::Pong
         {
@@ -222,7 +222,7 @@ impl Machine {
     /// Sends a client's message to the nodes whose subscribers may want it.
     pub(super) fn forward(&mut self, kind: PubSub, channel: &[u8], message: &[u8]) {
         let body = Body::Publish { kind, channel: channel.to_owned(), message: message.to_owned() };
-        let number = body.number();
+        let type_code = body.type_code();
         let light = Message { header: None, body };
         let full = Message { header: Some(self.header(0)), body: light.body.clone() };
         let light: Arc<[u8]> = light.encode().into();
@@ -235,7 +235,7 @@ impl Machine {
                 continue;
             };
             let is_light = node.capabilities & flags::LIGHT_PUBLISH != 0;
-            self.send(link, number, if is_light { &light } else { &full });
+            self.send(link, type_code, if is_light { &light } else { &full });
         }
     }
 }

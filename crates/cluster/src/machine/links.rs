@@ -238,7 +238,7 @@ impl Machine {
     }
 
     /// Sends an encoded message. An epoch or a vote that is not on disk is written first.
-    pub(super) fn send(&mut self, id: LinkId, number: u16, bytes: &Arc<[u8]>) {
+    pub(super) fn send(&mut self, id: LinkId, type_code: u16, bytes: &Arc<[u8]>) {
         if !self.links.get(&id).is_some_and(|link| link.is_open) {
             return;
         }
@@ -247,11 +247,11 @@ impl Machine {
         if must_persist {
             self.persist();
         }
-        if let Some(count) = self.stats.sent.get_mut(usize::from(number)) {
+        if let Some(count) = self.stats.sent.get_mut(usize::from(type_code)) {
             *count += 1;
-            self.stats.bytes_sent[usize::from(number)] += bytes.len() as u64;
+            self.stats.bytes_sent[usize::from(type_code)] += bytes.len() as u64;
         }
-        debug_assert!(usize::from(number) < MESSAGE_TYPES.len());
+        debug_assert!(usize::from(type_code) < MESSAGE_TYPES.len());
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });
     }
 
@@ -266,9 +266,9 @@ impl Machine {
 
     /// Sends a message on a link, unless that has been closed.
     pub(super) fn send_on(&mut self, link: LinkId, body: Body, message_flags: u8) {
-        let number = body.number();
+        let type_code = body.type_code();
         let message = Message { header: Some(self.header(message_flags)), body };
-        self.send(link, number, &message.encode().into());
+        self.send(link, type_code, &message.encode().into());
     }
 
     /// Sends a message to all connected nodes.
@@ -283,13 +283,13 @@ impl Machine {
         body: Body,
         message_flags: u8,
     ) {
-        let number = body.number();
+        let type_code = body.type_code();
         let message = Message { header: Some(self.header(message_flags)), body };
         let bytes: Arc<[u8]> = message.encode().into();
         for key in self.nodes.keys().into_iter().filter(|key| !left_out.contains(key)) {
             if let Some(link) = self.nodes[key].link.filter(|_| !self.nodes[key].facts.in_handshake)
             {
-                self.send(link, number, &bytes);
+                self.send(link, type_code, &bytes);
             }
         }
     }

@@ -17,13 +17,13 @@ fn capabilities(header: &Header) -> u16 {
 
 impl Machine {
     pub(super) fn message(&mut self, link: LinkId, message: Message, length: usize) {
-        let number = usize::from(message.body.number());
-        if let Some(count) = self.stats.received.get_mut(number) {
+        let type_code = usize::from(message.body.type_code());
+        if let Some(count) = self.stats.received.get_mut(type_code) {
             *count += 1;
-            self.stats.bytes_received[number] += length as u64;
+            self.stats.bytes_received[type_code] += length as u64;
         }
 
-        if self.faults.drops(message.body.number()) {
+        if self.faults.drops(message.body.type_code()) {
             if self.faults.closes_on_drop {
                 self.close_link(link);
             }

@@ -233,7 +233,7 @@ pub enum Body {
 
 impl Body {
     /// Number of the message's type.
-    pub fn number(&self) -> u16 {
+    pub fn type_code(&self) -> u16 {
         match self {
             Self::Heartbeat { kind: Heartbeat::Ping, .. } => 0,
             Self::Heartbeat { kind: Heartbeat::Pong, .. } => 1,
@@ -245,7 +245,7 @@ impl Body {
             Self::Update { .. } => 7,
             Self::ManualFailover => 8,
             Self::Publish { kind: PubSub::Shard, .. } => 10,
-            Self::Other(number) => *number,
+            Self::Other(type_code) => *type_code,
         }
     }
 }

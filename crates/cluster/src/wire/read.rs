@@ -144,21 +144,21 @@ impl Message {
         }
 
         let port = rest.u16()?;
-        let number = rest.u16()?;
+        let type_code = rest.u16()?;
         let gossip = rest.u16()?;
 
-        if number & LIGHT != 0 {
-            let number = number & !LIGHT;
+        if type_code & LIGHT != 0 {
+            let type_code = type_code & !LIGHT;
             // Only PUBLISH, MODULE and PUBLISHSHARD may have the light header.
-            if !matches!(number, 4 | 9 | 10) {
-                return Err(Invalid::Light(number));
+            if !matches!(type_code, 4 | 9 | 10) {
+                return Err(Invalid::Light(type_code));
             }
-            let body = parse_body(&mut rest, number, 0, 0)?;
+            let body = parse_body(&mut rest, type_code, 0, 0)?;
             return Ok(Self { header: None, body });
         }
 
         let (header, extensions) = parse_header(&mut rest, port)?;
-        let body = parse_body(&mut rest, number, gossip, extensions)?;
+        let body = parse_body(&mut rest, type_code, gossip, extensions)?;
         Ok(Self { header: Some(header), body })
     }
 }
@@ -201,13 +201,13 @@ fn parse_header(rest: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Inval
 
 fn parse_body(
     rest: &mut Reader<'_>,
-    number: u16,
+    type_code: u16,
     gossip: u16,
     extensions: u16,
 ) -> Result<Body, Invalid> {
-    let body = match number {
+    let body = match type_code {
         0..=2 => {
-            let kind = [Heartbeat::Ping, Heartbeat::Pong, Heartbeat::Meet][usize::from(number)];
+            let kind = [Heartbeat::Ping, Heartbeat::Pong, Heartbeat::Meet][usize::from(type_code)];
             // The length is checked before anything is allocated for the entries.
             let mut entries = Reader(rest.take(usize::from(gossip) * GOSSIP)?);
             let gossip =
@@ -218,7 +218,7 @@ fn parse_body(
         4 | 10 => {
             let channel = rest.u32()? as usize;
             let message = rest.u32()? as usize;
-            let kind = if number == 4 { PubSub::Everywhere } else { PubSub::Shard };
+            let kind = if type_code == 4 { PubSub::Everywhere } else { PubSub::Shard };
             let channel = rest.take(channel)?.to_owned();
             Body::Publish { kind, channel, message: rest.take(message)?.to_owned() }
         }
@@ -228,7 +228,7 @@ fn parse_body(
         8 => Body::ManualFailover,
         _ => {
             rest.take(rest.0.len())?;
-            Body::Other(number)
+            Body::Other(type_code)
         }
     };
 

@@ -26,11 +26,11 @@ const NO_LIMIT: usize = usize::MAX;
 
 #[test]
 fn messages_of_real_servers_are_read_and_written_alike() {
-    for (number, bytes) in CAUGHT {
+    for (type_code, bytes) in CAUGHT {
         assert_eq!(frame(bytes, NO_LIMIT), Ok(Some(bytes.len())));
         let message = Message::parse(bytes).unwrap();
-        assert_eq!(message.body.number(), *number);
-        assert!(message.encode() == *bytes, "type {number} is written otherwise: {message:?}");
+        assert_eq!(message.body.type_code(), *type_code);
+        assert!(message.encode() == *bytes, "type {type_code} is written otherwise: {message:?}");
     }
 }
 

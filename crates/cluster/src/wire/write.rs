@@ -14,10 +14,10 @@ impl Message {
         // The signature, room for the length, and the protocol version.
         out.extend_from_slice(b"RCmb\0\0\0\0\0\x01");
         match &self.header {
-            Some(header) => write_header(&mut out, header, self.body.number()),
+            Some(header) => write_header(&mut out, header, self.body.type_code()),
             None => {
                 out.extend_from_slice(&[0; 2]);
-                out.extend_from_slice(&(self.body.number() | LIGHT).to_be_bytes());
+                out.extend_from_slice(&(self.body.type_code() | LIGHT).to_be_bytes());
                 out.extend_from_slice(&[0; 2]);
                 debug_assert_eq!(out.len(), LIGHT_HEADER);
             }
@@ -29,8 +29,8 @@ impl Message {
     }
 }
 
-fn write_header(out: &mut Vec<u8>, header: &Header, number: u16) {
-    for value in [header.port, number, 0] {
+fn write_header(out: &mut Vec<u8>, header: &Header, type_code: u16) {
+    for value in [header.port, type_code, 0] {
         out.extend_from_slice(&value.to_be_bytes());
     }
     for value in [header.current_epoch, header.config_epoch, header.offset] {

@@ -41,7 +41,7 @@ pub fn with<R>(engine: &Engine, work: impl FnOnce(&mut Machine) -> R) -> R {
 
     let wake = update_leader_term(engine, &machine, now);
     let has_changed = machine.version() != version;
-    let lines = machine.take_log();
+    let lines = machine.take_log_lines();
     drop(machine);
     if has_changed {
         engine.group.changed.notify_all();
@@ -116,8 +116,8 @@ pub(super) fn is_settled(engine: &Engine) -> bool {
     })
 }
 
-/// The leader term that must confirm the pushes of a command that commits now; `None` if they may leave
-/// at once.
+/// The leader term that must confirm the pushes of a command that is applied now; `None` if they may
+/// leave at once.
 #[inline]
 pub(crate) fn leader_term_of_commit(engine: &Engine) -> Option<Arc<LeaderTerm>> {
     if !engine.group.is_on() {

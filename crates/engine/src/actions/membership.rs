@@ -21,7 +21,7 @@ use crate::state::primary_link::Primary;
 
 /// Makes the group's rules apply, or changes their directives.
 pub fn switch_on(engine: &Engine, config: Config) {
-    debug_assert!(config.replicas > 0);
+    debug_assert!(config.min_sync_replicas > 0);
     group::with(engine, |machine| machine.configure(config));
     engine.group.on.store(true, Release);
     engine.shards.raise_version();
@@ -143,6 +143,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
         return;
     }
 
+    // A new leader takes a new replication ID, so that PSYNC detects a log that diverges from here.
     if leadership.is_none() {
         history::follow(engine);
         history::fork(engine);

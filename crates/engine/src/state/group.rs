@@ -46,7 +46,7 @@ pub(crate) struct HeldMessage {
 
 /// The directives that the group's state machine uses.
 pub fn config_of(settings: &Settings) -> Config {
-    Config { replicas: settings.sync_replicas, timeout_ms: settings.sync_timeout_ms }
+    Config { min_sync_replicas: settings.sync_replicas, timeout_ms: settings.sync_timeout_ms }
 }
 
 impl Group {

@@ -205,7 +205,7 @@ impl HeldOutput {
 
     /// The number of bytes that may be sent now.
     #[inline]
-    pub fn allowance(&self) -> usize {
+    pub fn sendable_bytes(&self) -> usize {
         if self.is_active() { self.free_bytes } else { usize::MAX }
     }
 

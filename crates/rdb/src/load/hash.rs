@@ -47,14 +47,14 @@ pub(super) fn load<R: Read>(
         }
         kind::HASH_EXPIRY => {
             let earliest = u64::from_le_bytes(input.array()?);
-            strings(input, limits, Expiries::Since(earliest))
+            load_unpacked(input, limits, Expiries::Since(earliest))
         }
         kind::VALKEY_HASH_EXPIRY if family == Family::Valkey => {
-            strings(input, limits, Expiries::Behind)
+            load_unpacked(input, limits, Expiries::AfterValue)
         }
         // In a file of Redis, the same type byte is `HASH_EXPIRY_PRE_RELEASE`.
-        kind::VALKEY_HASH_EXPIRY => strings(input, limits, Expiries::Absolute),
-        _ => strings(input, limits, Expiries::None),
+        kind::VALKEY_HASH_EXPIRY => load_unpacked(input, limits, Expiries::Absolute),
+        _ => load_unpacked(input, limits, Expiries::None),
     }
 }
 
@@ -67,10 +67,14 @@ enum Expiries {
     /// Each field is preceded by 1 plus its expiry's offset from this time; 0 means none.
     Since(u64),
     /// An absolute expiry follows each value; -1 means none.
-    Behind,
+    AfterValue,
 }
 
-fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -> Result<Hash> {
+fn load_unpacked<R: Read>(
+    input: &mut Input<R>,
+    limits: &Limits,
+    expiries: Expiries,
+) -> Result<Hash> {
     let count = input.count(2)?;
     let stride = if expiries == Expiries::None { PAIR } else { TRIPLE };
     let mut hash = Builder::new(limits, count, stride, count.min(FIELDS_MAX) * FIELD_BYTES);
@@ -79,9 +83,9 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
     let mut value = Vec::new();
     for _ in 0..count {
         let mut expiry = match expiries {
-            Expiries::None | Expiries::Behind => 0,
-            Expiries::Absolute => input.len()?,
-            Expiries::Since(earliest) => match input.len()? {
+            Expiries::None | Expiries::AfterValue => 0,
+            Expiries::Absolute => input.read_len()?,
+            Expiries::Since(earliest) => match input.read_len()? {
                 0 => 0,
                 after => earliest.checked_add(after - 1).ok_or(BAD_EXPIRY)?,
             },
@@ -89,7 +93,7 @@ fn strings<R: Read>(input: &mut Input<R>, limits: &Limits, expiries: Expiries) -
 
         input.string_into(&mut name)?;
         input.string_into(&mut value)?;
-        if expiries == Expiries::Behind {
+        if expiries == Expiries::AfterValue {
             expiry = match i64::from_le_bytes(input.array()?) {
                 -1 => 0,
                 at => u64::try_from(at).map_err(|_| BAD_EXPIRY)?,

@@ -246,7 +246,7 @@ impl<R: Read> Input<R> {
 
     /// Reads a length-encoded integer.
     #[inline]
-    pub(crate) fn len(&mut self) -> Result<u64> {
+    pub(crate) fn read_len(&mut self) -> Result<u64> {
         match self.head()? {
             Head::Plain(len) => Ok(len),
             Head::Int(_) | Head::Compressed => Err(LoadError::Corrupt("length")),
@@ -255,7 +255,7 @@ impl<R: Read> Input<R> {
 
     /// Reads an element count. Each element must take at least `each` bytes.
     pub(crate) fn count(&mut self, each: u64) -> Result<usize> {
-        let count = self.len()?;
+        let count = self.read_len()?;
         match usize::try_from(count) {
             Ok(fits) if count.saturating_mul(each) <= self.left() => Ok(fits),
             _ => Err(LoadError::Truncated),
@@ -295,8 +295,8 @@ impl<R: Read> Input<R> {
     }
 
     fn compressed(&mut self) -> Result<Vec<u8>> {
-        let size = self.len()?;
-        let len = self.len()?;
+        let size = self.read_len()?;
+        let len = self.read_len()?;
         if len > STRING_MAX {
             return Err(LoadError::TooLong(len));
         }
@@ -315,8 +315,8 @@ impl<R: Read> Input<R> {
             Head::Int(_) => return Ok(()),
             Head::Plain(len) => len,
             Head::Compressed => {
-                let size = self.len()?;
-                let len = self.len()?;
+                let size = self.read_len()?;
+                let len = self.read_len()?;
                 if len > STRING_MAX {
                     return Err(LoadError::TooLong(len));
                 }

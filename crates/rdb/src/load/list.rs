@@ -24,7 +24,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
         let form = match kind {
             kind::LIST => container::PLAIN,
             kind::LIST_QUICKLIST => container::PACKED,
-            _ => input.len()?,
+            _ => input.read_len()?,
         };
         input.string_into(&mut text)?;
         match form {

@@ -29,7 +29,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
     }
 
     // Entries are recounted, so tolerate a wrong count unless it is impossible.
-    if input.len()? > 0 && stream.len() == 0 {
+    if input.read_len()? > 0 && stream.len() == 0 {
         return Err(LoadError::Corrupt("stream length"));
     }
     let last_id = id(input)?;
@@ -44,7 +44,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
         // Skip the first ID, which is derived from the entries.
         id(input)?;
         stream.max_deleted_id = id(input)?;
-        stream.entries_added = input.len()?;
+        stream.entries_added = input.read_len()?;
         if i64::try_from(stream.entries_added).is_err() {
             return Err(BAD_TIME);
         }
@@ -67,7 +67,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
 }
 
 fn id<R: Read>(input: &mut Input<R>) -> Result<StreamId> {
-    Ok(StreamId::new(input.len()?, input.len()?))
+    Ok(StreamId::new(input.read_len()?, input.read_len()?))
 }
 
 fn id_of(bytes: [u8; 16]) -> StreamId {
@@ -79,7 +79,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
     let last_id = id(input)?;
     let entries_read = match kind {
         kind::STREAM_1 => stream.count_up_to(last_id),
-        _ => match input.len()? {
+        _ => match input.read_len()? {
             u64::MAX => None,
             read => Some(i64::try_from(read).map_err(|_| BAD_TIME)?),
         },
@@ -92,7 +92,7 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
     for _ in 0..input.count(25)? {
         let id = id_of(input.array()?);
         let delivered_ms = i64::from_le_bytes(input.array()?);
-        let deliveries = i64::try_from(input.len()?).map_err(|_| BAD_TIME)?;
+        let deliveries = i64::try_from(input.read_len()?).map_err(|_| BAD_TIME)?;
         let entry = Pending { delivered_ms, deliveries, owner: None };
         if pending.insert(id, (entry, false)).is_some() {
             return Err(LoadError::Corrupt("stream: an entry is pending twice"));

@@ -233,7 +233,7 @@ impl Machine {
             });
 
             // No write runs now, but messages move the end of the log all the time.
-            if is_new && is_confirmed && self.is_promotable(replica, 0) {
+            if is_new && is_confirmed && self.can_become_voter(replica, 0) {
                 membership.members.push(replica.member());
                 membership.term = membership.term.max(replica.status.current_term + 1);
             }

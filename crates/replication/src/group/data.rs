@@ -65,7 +65,7 @@ impl Machine {
     pub fn status(&self) -> Option<Status> {
         self.is_active().then(|| Status {
             id: self.me.id,
-            replicas: self.config.replicas,
+            min_sync_replicas: self.config.min_sync_replicas,
             current_term: self.me.current_term,
             group: self.membership.as_ref().map(|membership| membership.group),
             position: self.position(),
@@ -107,7 +107,7 @@ impl Machine {
         }
 
         // An older snapshot may lack writes that this node has acknowledged.
-        if self.config.replicas > 0
+        if self.config.min_sync_replicas > 0
             && let Some(ours) = &self.membership
         {
             let Some(theirs) = membership.filter(|it| it.group == ours.group) else { return false };

@@ -318,8 +318,9 @@ impl Machine {
     }
 
     /// Whether a replica has the same `min-sync-replicas`, and the log up to `offset`.
-    pub(super) fn is_promotable(&self, replica: &ConnectedReplica, offset: u64) -> bool {
-        replica.status.replicas == self.config.replicas && replica.offset >= offset
+    pub(super) fn can_become_voter(&self, replica: &ConnectedReplica, offset: u64) -> bool {
+        replica.status.min_sync_replicas == self.config.min_sync_replicas
+            && replica.offset >= offset
     }
 
     /// The next step towards a membership of live members at their present addresses.
@@ -379,7 +380,7 @@ impl Machine {
             }
 
             live.push(Member { id: self.me.id, address: replica.primary_address.clone() });
-            if self.is_promotable(replica, leader.promotion_offset) {
+            if self.can_become_voter(replica, leader.promotion_offset) {
                 live.push(member);
             }
         }

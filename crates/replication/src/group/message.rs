@@ -3,9 +3,9 @@
 //! ```text
 //! -> REPLCONF VOTE request            +yes status, or +no status
 //! -> REPLCONF HEARTBEAT request       +yes status, or +no status
-//! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa is_catching_up`
+//! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa catch-up`
 //! -> PSYNC ...                        +CONTINUE or +FULLRESYNC, ending in `sync=grant`; or -NOLEADER
-//! -> REPLCONF ACK n capa holds=m      the offset that counts towards a quorum
+//! -> REPLCONF ACK n capa holds=m      n is applied, m is stored; only m counts towards a quorum
 //! ```
 //!
 //! A reader ignores further fields, so that a later version can add some.
@@ -23,7 +23,7 @@ pub struct Status {
     /// The node's present ID.
     pub id: NodeId,
     /// The node's `min-sync-replicas`.
-    pub replicas: usize,
+    pub min_sync_replicas: usize,
     /// The highest term in which the node has voted or taken data.
     pub current_term: u64,
     /// The group of the node's membership, if it has one.
@@ -38,7 +38,7 @@ impl Status {
         let mut fields = text.split(',');
         Some(Self {
             id: NodeId::parse(fields.next()?)?,
-            replicas: fields.next()?.parse().ok()?,
+            min_sync_replicas: fields.next()?.parse().ok()?,
             current_term: parse_term(fields.next()?)?,
             group: NodeId::parse(fields.next()?),
             position: Position::parse(fields.next()?)?,
@@ -48,9 +48,9 @@ impl Status {
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, replicas, current_term, group, position } = self;
+        let Self { id, min_sync_replicas, current_term, group, position } = self;
         let group = group.map(|group| group.to_string()).unwrap_or_default();
-        write!(f, "{id},{replicas},{current_term},{group},{position}")
+        write!(f, "{id},{min_sync_replicas},{current_term},{group},{position}")
     }
 }
 
@@ -150,14 +150,14 @@ impl fmt::Display for Response {
 
 /// A node's statement, in its reply to PSYNC, that the group's rules allow this link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Grant {
+pub struct PsyncGrant {
     /// The node that sends the data.
     pub id: NodeId,
     /// The term in which acknowledgements on this link count; 0 if they do not.
     pub term: u64,
 }
 
-impl Grant {
+impl PsyncGrant {
     /// Reads the word `sync=ID,TERM`.
     pub fn parse(word: &str) -> Option<Self> {
         let mut fields = word.strip_prefix("sync=")?.split(',');
@@ -165,13 +165,15 @@ impl Grant {
     }
 }
 
-impl fmt::Display for Grant {
+impl fmt::Display for PsyncGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "sync={},{}", self.id, self.term)
     }
 }
 
 /// All that a node must remember to keep its ID over a restart.
+///
+/// This is Raft's persistent state, which etcd calls the hard state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// The node's ID.

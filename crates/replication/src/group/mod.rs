@@ -20,6 +20,9 @@
 //! raises the commit offset to what a quorum has (`advance_commit_offset`). The caller then sends the
 //! replies up to [`Leadership::commit_offset`].
 //!
+//! *Stored* means synced to the AOF on a node that keeps its ID over a crash, and in memory on any other.
+//! Term 0 means "none": no election has begun, a position is unknown, or a link counts for no leader.
+//!
 //! **Differences from Raft.**
 //! - There is no election timer. Sentinel, the cluster or an operator promotes and demotes a server. So
 //!   a leader that steps down is a candidate until it is demoted.
@@ -34,7 +37,7 @@
 //!
 //! The caller passes fresh [`Facts`] to [`Machine::observe`] before each step, and calls
 //! [`Machine::check_invariants`] after it. `docs/internals/sync.md` has the numbered rules, and
-//! `model/sync.pml` checks their core.
+//! `model/sync.pml` checks their core. A `plant!` line is a bug that only the simulator can switch on.
 //!
 //! Source: D. Ongaro, "Consensus: Bridging Theory and Practice", 2014, chapters 3, 4 and 6.4.
 
@@ -60,7 +63,7 @@ use self::candidate::Candidate;
 use self::leader::Leader;
 pub use self::leader::{ConnectedReplica, Leadership};
 pub use self::membership::{Address, MARK, Member, Membership, NodeId, Position};
-pub use self::message::{Grant, Identity, Request, RequestKind, Response, Status};
+pub use self::message::{Identity, PsyncGrant, Request, RequestKind, Response, Status};
 use self::peers::Peer;
 pub use self::peers::{Handshake, NoLeader};
 pub use self::report::{MemberState, Summary};
@@ -76,7 +79,7 @@ const LEASE_MS: Millis = 900;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Config {
     /// `min-sync-replicas`. With 0, the machine only keeps the newest membership.
-    pub replicas: usize,
+    pub min_sync_replicas: usize,
     /// `sync-timeout`, in milliseconds.
     pub timeout_ms: Millis,
 }
@@ -89,7 +92,7 @@ impl Config {
 
     /// The number of members of a complete group.
     fn members(self) -> usize {
-        2 * self.replicas + 1
+        2 * self.min_sync_replicas + 1
     }
 }
 
@@ -199,7 +202,7 @@ impl Machine {
     /// Applies changed directives.
     pub fn configure(&mut self, config: Config) {
         let before = std::mem::replace(&mut self.config, config);
-        if before.replicas == 0 && config.replicas > 0 {
+        if before.min_sync_replicas == 0 && config.min_sync_replicas > 0 {
             // Without the rules, the node may have taken data from anywhere.
             self.lose_position();
         }
@@ -234,13 +237,13 @@ impl Machine {
     }
 
     /// Takes the lines for the server's log.
-    pub fn take_log(&mut self) -> Vec<String> {
+    pub fn take_log_lines(&mut self) -> Vec<String> {
         std::mem::take(&mut self.log_lines)
     }
 
     /// Whether this node takes part in synchronous replication.
     fn is_active(&self) -> bool {
-        self.is_running && self.config.replicas > 0
+        self.is_running && self.config.min_sync_replicas > 0
     }
 
     /// Whether this node and another one have memberships of different groups.

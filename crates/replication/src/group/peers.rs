@@ -4,7 +4,7 @@
 use ochre_base::clock::{BootTime, Millis};
 
 use super::{
-    Address, ConnectedReplica, Grant, Machine, Request, RequestKind, Response, Role, Status,
+    Address, ConnectedReplica, Machine, PsyncGrant, Request, RequestKind, Response, Role, Status,
     WITHHOLD_VOTES_MS,
 };
 
@@ -58,13 +58,13 @@ pub struct NoLeader;
 
 impl Machine {
     /// Decides about a PSYNC. `handshake` is `None` for a replica that takes no part.
-    pub fn admit(&mut self, handshake: Option<&Handshake>) -> Result<Option<Grant>, NoLeader> {
-        if self.config.replicas == 0 {
+    pub fn admit(&mut self, handshake: Option<&Handshake>) -> Result<Option<PsyncGrant>, NoLeader> {
+        if self.config.min_sync_replicas == 0 {
             return Ok(None);
         }
 
         let id = self.identity().ok_or(NoLeader)?.id;
-        let grant = |term| Ok(handshake.map(|_| Grant { id, term }));
+        let grant = |term| Ok(handshake.map(|_| PsyncGrant { id, term }));
 
         if let Some(handshake) = handshake {
             if self.is_foreign(&handshake.status) {
@@ -159,8 +159,8 @@ impl Machine {
         })
     }
 
-    /// Whether no majority has answered this primary for `sync-timeout`. It should then look down,
-    /// so that the sentinels or the cluster choose another one (rule 20).
+    /// Whether no majority has answered this primary for `sync-timeout`. It should then appear to be
+    /// down, so that the sentinels or the cluster choose another one (rule 20).
     pub fn is_cut_off(&self) -> bool {
         let timeout_ms = self.config.timeout_ms.max(SILENT_MS);
         !matches!(self.role, Role::Follower)

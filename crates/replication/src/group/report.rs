@@ -65,7 +65,7 @@ impl Machine {
     }
 
     fn state_name(&self) -> &'static str {
-        if self.config.replicas == 0 {
+        if self.config.min_sync_replicas == 0 {
             return "off";
         }
         if !self.is_running {
@@ -128,7 +128,7 @@ impl Machine {
     /// Whether the node counts towards the majority again, or is not needed. A rolling restart may
     /// then go on with the next node.
     pub fn is_ready(&self) -> bool {
-        if self.config.replicas == 0 {
+        if self.config.min_sync_replicas == 0 {
             return true;
         }
 
@@ -167,7 +167,7 @@ impl Machine {
         // There is no group yet. The reply says what prevents the bootstrap.
         let in_group =
             self.peers.iter().find(|(_, it)| it.status.and_then(|it| it.group).is_some());
-        let replicas = self.config.replicas;
+        let replicas = self.config.min_sync_replicas;
         Some(match in_group {
             Some((address, _)) => format!(
                 "The replica {address} belongs to an earlier group, and may lack writes of this \

@@ -92,8 +92,10 @@ fn membership_of(log: &[Entry]) -> Option<Membership> {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let config =
-            Config { replicas: if seed.is_multiple_of(8) { 2 } else { 1 }, timeout_ms: 900 };
+        let config = Config {
+            min_sync_replicas: if seed.is_multiple_of(8) { 2 } else { 1 },
+            timeout_ms: 900,
+        };
         let mut nodes = Vec::new();
         for index in 0..config.members() + rng.below(3) as usize {
             let mut machine = Machine::new(config, rng.next_u64());

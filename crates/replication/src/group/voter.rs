@@ -7,7 +7,7 @@ use ochre_base::clock::BootTime;
 use ochre_base::plant;
 
 use super::{
-    Address, Grant, Machine, NodeId, Position, Request, RequestKind, Response, Role,
+    Address, Machine, NodeId, Position, PsyncGrant, Request, RequestKind, Response, Role,
     WITHHOLD_VOTES_MS,
 };
 
@@ -178,10 +178,10 @@ impl Machine {
     }
 
     /// Decides whether this node may take data from a server that has accepted its PSYNC.
-    pub fn open_link(&mut self, grant: Option<Grant>) -> bool {
+    pub fn open_link(&mut self, grant: Option<PsyncGrant>) -> bool {
         let Some(grant) = grant else {
             // That server leads no group, so it must not replace a group's data.
-            return self.config.replicas == 0
+            return self.config.min_sync_replicas == 0
                 || (self.membership.is_none() && !self.facts.is_primary);
         };
         if !self.may_follow(grant.term) {
@@ -198,8 +198,9 @@ impl Machine {
     /// Whether a link that was granted for `term` may go on. A candidate's catch-up has no term.
     pub fn may_follow(&self, term: u64) -> bool {
         plant!(AckAfterVote, return true);
-        let is_exempt =
-            self.config.replicas == 0 || self.membership.is_none() || self.facts.is_primary;
+        let is_exempt = self.config.min_sync_replicas == 0
+            || self.membership.is_none()
+            || self.facts.is_primary;
         is_exempt || term >= self.me.current_term
     }
 

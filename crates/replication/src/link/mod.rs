@@ -30,7 +30,7 @@ use ochre_base::num::parse_u64;
 use ochre_resp::push_command;
 
 use crate::LINE_MAX;
-use crate::group::{Grant, Status};
+use crate::group::{PsyncGrant, Status};
 use crate::lineage::{Lineage, Relation, is_id};
 use crate::payload::Payload;
 
@@ -231,7 +231,7 @@ pub struct Link {
     acked_ms: i64,
     /// The content of the last acknowledgement.
     acked: Progress,
-    grant: Option<Grant>,
+    grant: Option<PsyncGrant>,
     /// Time of the last keepalive newline.
     newline_ms: i64,
 }
@@ -262,7 +262,7 @@ impl Link {
     }
 
     /// The primary's statement that this link obeys the rules of a group, if it has made one.
-    pub fn grant(&self) -> Option<Grant> {
+    pub fn grant(&self) -> Option<PsyncGrant> {
         self.grant
     }
 
@@ -432,7 +432,7 @@ impl Link {
 
     fn handle_psync_reply(&mut self, line: &[u8]) -> Result<Event, Failure> {
         let text = shown(line);
-        self.grant = text.split(' ').find_map(Grant::parse);
+        self.grant = text.split(' ').find_map(PsyncGrant::parse);
         let mut words = text.split(' ');
 
         match words.next() {

@@ -157,6 +157,7 @@ fn without_class_g(mut pattern: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(pattern.len());
     let mut is_in_set = false;
     loop {
+        // The length of the next item. The two bytes after `%b` are literal, as is a `]` that begins a set.
         let len = match (pattern, is_in_set) {
             ([], _) => return out,
             ([b'%', b'b', _, _, ..] | [b'%', b'f', b'%', _, ..], false) => 4,
@@ -167,6 +168,7 @@ fn without_class_g(mut pattern: &[u8]) -> Vec<u8> {
         let (item, rest) = pattern.split_at(len);
         pattern = rest;
 
+        // `g-g` and `[g]` match only the letter. In a set, a bare `g` could begin a range.
         match *item {
             [b'%', letter @ (b'g' | b'G')] if is_in_set => out.extend([letter, b'-', letter]),
             [b'%', letter @ (b'g' | b'G')] => out.extend([b'[', letter, b']']),

@@ -371,14 +371,14 @@ impl Connection {
     }
 
     fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
-        while let allowance @ 1.. = self.session.held.allowance()
+        while let sendable_bytes @ 1.. = self.session.held.sendable_bytes()
             && !self.output.is_empty()
         {
             let wrote = match self.output.plain() {
-                Some(bytes) => self.socket.write(&bytes[..bytes.len().min(allowance)])?,
+                Some(bytes) => self.socket.write(&bytes[..bytes.len().min(sendable_bytes)])?,
                 None => {
                     let mut parts = [IoSlice::new(&[]); PARTS];
-                    let count = self.output.gather(&mut parts, allowance);
+                    let count = self.output.gather(&mut parts, sendable_bytes);
                     self.socket.write_vectored(&parts[..count])?
                 }
             };

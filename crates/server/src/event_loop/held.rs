@@ -29,7 +29,7 @@ impl EventLoop {
         let session = &mut connection.session;
         let now_ms = self.worker.now.steady_ms;
         let timeout_ms = self.worker.runtime.settings.sync_timeout_ms;
-        let before = session.held.allowance();
+        let before = session.held.sendable_bytes();
         let outcome =
             session.held.release(&self.engine.log, connection.output.pending(), now_ms, timeout_ms);
         connection.is_listed_as_held = outcome == Outcome::Waiting;
@@ -37,7 +37,7 @@ impl EventLoop {
             let addr = &session.info.addr;
             log::verbose(&format!("Closing client {addr}: no majority has confirmed its data"));
         }
-        if session.held.allowance() != before {
+        if session.held.sendable_bytes() != before {
             if matches!(session.wait, Some(Wait::Paused)) {
                 self.io.messages.push_back(Message::Resume { client: session.id() });
             }

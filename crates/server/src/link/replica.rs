@@ -345,10 +345,12 @@ impl LinkThread {
         let keeps_data = self.would_keep_data(settings);
         let group_status = group::with(engine, |machine| machine.status());
 
-        // An ID that has ended must leave the disk before its data does.
+        // If the node has a new ID, the old one must leave `sync.id` before a full synchronization
+        // replaces the data that it has acknowledged.
         services.identity.store(engine, services.aof, 0)?;
 
-        // Only a snapshot is sure to give a candidate a position.
+        // A member that synchronizes without being a replica is a candidate that catches up. If its
+        // position is unknown, only a full synchronization is sure to give it one.
         let is_catching_up = group_status.is_some() && !engine.primary_link.is_on();
         let has_position = group_status.is_some_and(|status| status.position.is_known());
         if is_catching_up && !has_position {

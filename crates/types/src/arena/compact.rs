@@ -103,6 +103,9 @@ impl Arena {
         if self.is_dense() {
             return Ok(());
         }
+
+        // Each page goes to the head of its list, so the highest goes first: the other pages, which are
+        // numbered from `SMALL_PAGES`, and then the small ones.
         let small = self.pages.small.len();
         let others = self.pages.others.len();
         step.each(done, small + others, |_, done| {
@@ -111,9 +114,11 @@ impl Arena {
             let meta = self.pages[page];
             let room = page_bytes(page) / class_size(usize::from(meta.class));
             if (1..room).contains(&usize::from(meta.live)) {
-                self.allocate_from(page);
+                self.move_to_head(page);
             }
         })?;
+
+        // `roomy` is a stack. The lowest chunk goes on top.
         if self.roomy.len() <= SORT_MAX {
             self.roomy.sort_unstable_by(|a, b| b.cmp(a));
         }
@@ -154,7 +159,7 @@ impl Arena {
             target = self.take_page_of(chunk);
             self.assign_page(target, class);
         }
-        self.allocate_from(target);
+        self.move_to_head(target);
         Some((top, Target::Page))
     }
 
@@ -184,7 +189,7 @@ impl Arena {
         let second = self.pages[first].next;
         let is_emptier = self.pages[first].live < self.pages[second].live;
         let (source, target) = if is_emptier { (first, second) } else { (second, first) };
-        self.allocate_from(target);
+        self.move_to_head(target);
         Some((source, Target::Page))
     }
 
@@ -222,7 +227,7 @@ impl Arena {
     }
 
     /// Moves a page to the head of its class's list, so that the next allocation uses it.
-    fn allocate_from(&mut self, page: u32) {
+    fn move_to_head(&mut self, page: u32) {
         let class = usize::from(self.pages[page].class);
         self.unlink(page, class);
         self.link(page, class);
@@ -265,7 +270,7 @@ impl Arena {
             }
             // A source that was full has just become the first page with room.
             if target != Target::Loose && self.partial[class] != first {
-                self.allocate_from(first);
+                self.move_to_head(first);
             }
         }
         step.check_time()

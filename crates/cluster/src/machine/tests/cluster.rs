@@ -111,10 +111,10 @@ fn a_voter_needs_no_link_of_its_own_to_the_candidate() {
 #[test]
 fn a_lost_vote_is_repeated_for_the_same_candidate_only() {
     let mut net = Net::cluster(2);
-    let filter = |number| format!("DROP-CLUSTER-PACKET-FILTER {number}");
-    let votes = |net: &Net| net.hosts[2].machine.stats.sent[usize::from(Body::AuthAck.number())];
+    let filter = |type_code| format!("DROP-CLUSTER-PACKET-FILTER {type_code}");
+    let votes = |net: &Net| net.hosts[2].machine.stats.sent[usize::from(Body::AuthAck.type_code())];
     let epoch = net.hosts[4].machine.current_epoch;
-    assert_eq!(net.run(3, &filter(i32::from(Body::AuthAck.number()))), Answer::Ok);
+    assert_eq!(net.run(3, &filter(i32::from(Body::AuthAck.type_code()))), Answer::Ok);
     assert_eq!(net.run(3, "FAILOVER FORCE"), Answer::Ok);
     assert_eq!((votes(&net), net.view(2).owner(0).unwrap().id), (1, net.id(0)));
     // Another replica asks in the same epoch.
@@ -279,7 +279,7 @@ fn messages_arrive_as_soon_as_two_nodes_know_each_other() {
 #[test]
 fn a_primary_may_forget_the_replica_of_a_running_manual_failover() {
     let mut net = Net::cluster(1);
-    let drop_votes = format!("DROP-CLUSTER-PACKET-FILTER {}", Body::AuthAck.number());
+    let drop_votes = format!("DROP-CLUSTER-PACKET-FILTER {}", Body::AuthAck.type_code());
     assert_eq!(net.run(3, &drop_votes), Answer::Ok);
     assert_eq!(net.run(3, "FAILOVER"), Answer::Ok);
     net.pass(200);

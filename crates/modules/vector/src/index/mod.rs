@@ -151,6 +151,12 @@ struct Slot {
     tail_at: Option<u32>,
 }
 
+impl Slot {
+    fn is_used(&self) -> bool {
+        self.added_at != 0
+    }
+}
+
 const FREE: Slot = Slot { added_at: 0, tail_at: None };
 
 /// Vectors that can be searched by distance.
@@ -211,7 +217,7 @@ impl VectorIndex {
 
     /// Removes a node, if it exists. O(m²) distances.
     pub fn remove(&mut self, node: NodeId) {
-        if self.slots.get(node as usize).is_none_or(|slot| slot.added_at == 0) {
+        if self.slots.get(node as usize).is_none_or(|slot| !slot.is_used()) {
             return;
         }
         if self.len() == 1 {
@@ -361,11 +367,13 @@ impl VectorIndex {
         match self.walk(search, results.clone()) {
             Some(found) => results = found,
             None => {
-                let ids = (0..).zip(&self.slots).filter(|(_, slot)| slot.added_at != 0);
+                let ids = (0..).zip(&self.slots).filter(|(_, slot)| slot.is_used());
                 let ids = ids.take_while(|_| token::should_continue(DISTANCE_STEPS));
                 search.scan(ids.map(|(node, _)| node), &mut results);
             }
         }
+
+        // A NaN or infinite distance was sorted as infinity. The caller gets its real value.
         let reported =
             |(node, key): (NodeId, f64)| (node, if key.is_finite() { key } else { distance(node) });
         results.into_sorted().into_iter().map(reported).collect()
