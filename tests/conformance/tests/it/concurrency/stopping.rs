@@ -171,7 +171,9 @@ fn whatever_waits_behind_an_endless_script_gets_an_answer() {
 #[test]
 fn function_stats_names_a_function_that_was_not_yet_busy() {
     let server = Server::ochre(&["--busy-reply-threshold", "300"]);
-    let library = format!("#!lua name=l\nredis.register_function('f', function() {ENDLESS} end)");
+    // In its first millisecond, a function is concurrent with FUNCTION STATS like any other command.
+    let body = format!("for i = 1, 2e6 do end {ENDLESS}");
+    let library = format!("#!lua name=l\nredis.register_function('f', function() {body} end)");
     let mut admin = server.client();
     let mut runner = server.client();
     admin.cmd(&["FUNCTION", "LOAD", &library]);
