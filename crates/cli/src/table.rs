@@ -134,8 +134,8 @@ impl Table {
             lines.push(format!("command\t{name}\t{group}\t{since}\t{secret}\t{summary}"));
             write(arguments, 1, &mut lines);
         }
-        for (name, Directive { default, missing }) in &self.directives {
-            lines.push(format!("directive\t{name}\t{default}\t{missing}"));
+        for (name, Directive { default, missing_feature }) in &self.directives {
+            lines.push(format!("directive\t{name}\t{default}\t{missing_feature}"));
         }
         lines.extend(self.categories.iter().map(|name| format!("category\t{name}")));
         lines.iter().map(|line| line.trim_end().to_owned() + "\n").collect()

@@ -32,7 +32,7 @@ impl Machine {
         let faults = &mut self.faults;
         match (name, args) {
             (b"drop-cluster-packet-filter", [type_code]) => {
-                faults.filter = Some(parse_i64(type_code)?)
+                faults.filter = Some(parse_i64(type_code)?);
             }
             (b"close-cluster-link-on-packet-drop", [on]) => faults.closes_on_drop = *on != b"0",
             (b"disable-cluster-random-ping", [on]) => faults.no_random_ping = *on != b"0",
