@@ -106,6 +106,21 @@ impl Effects {
         self.add(db, args.iter());
     }
 
+    /// Adds the expirations among `other`, and drops its other effects.
+    pub fn push_expirations_of(&mut self, mut other: Self) {
+        let expirations = std::mem::take(&mut other.expirations);
+        let mut index = 0;
+        other.consume(|db, effect| {
+            if expirations.binary_search(&index).is_ok() {
+                self.changes_data = true;
+                self.expirations.push(self.len());
+                self.bytes.last.extend_from_slice(effect);
+                self.ends.push((self.bytes.len(), db));
+            }
+            index += 1;
+        });
+    }
+
     /// Reorders the effects from index `first` on, so that the expirations precede the others. Each
     /// kind keeps its own order. O(1) if there is nothing to move.
     #[inline]

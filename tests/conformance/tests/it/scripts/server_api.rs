@@ -45,6 +45,25 @@ fn replicas_get_no_write_that_set_repl_keeps_from_them() {
 }
 
 #[test]
+fn set_repl_keeps_no_expiration_from_the_log() {
+    let server = Server::ochre(&["--appendonly", "yes", "--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    for command in ["LLEN", "LPOP"] {
+        client.cmd(&["RPUSH", command, "old"]);
+        client.cmd(&["PEXPIRE", command, "5"]);
+        let script = "redis.set_repl(redis.REPL_NONE) return redis.call(KEYS[1], KEYS[1])";
+        client.line("SET clock 1 PX 10");
+        wait_until("the list has expired", || client.integer("EXISTS clock") == 0);
+        client.cmd(&["EVAL", script, "1", command]);
+        client.cmd(&["RPUSH", command, "new"]);
+    }
+
+    assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(client.integer("EXISTS LLEN LPOP"), 2);
+}
+
+#[test]
 fn set_repl_fails_if_a_write_would_reach_the_excluded_target() {
     let primary = Server::ochre(&["--appendonly", "yes", "--enable-debug-command", "yes"]);
     let mut client = primary.client();

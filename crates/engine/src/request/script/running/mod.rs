@@ -399,15 +399,15 @@ impl Running {
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
         let Self { engine, worker, session, locked, .. } = self;
 
-        // The script has turned replication off, so this command's effects are dropped. The
-        // effects of a read are expirations, which the replicas still need.
-        let is_dropped = !self.logged && !row.spec.flags.contains(Flags::READONLY);
-        let kept = is_dropped.then(|| std::mem::take(&mut worker.work.effects));
+        // If the script has turned replication off, the command's own effects are dropped. The
+        // replicas still need its expirations.
+        let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
         let reply = out.reply(protocol);
         let result = handler::run_data(engine, worker, session, locked, call, reply);
         if let Some(kept) = kept {
-            worker.work.effects = kept;
+            let dropped = std::mem::replace(&mut worker.work.effects, kept);
+            worker.work.effects.push_expirations_of(dropped);
         }
 
         self.read |= is_tracked;
