@@ -258,10 +258,11 @@ fn run_queue(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shortage {
     None,
-    /// A command was refused before the first write. The others get an error.
-    BeforeWrite,
+    /// A write was refused, or any command before the first write. The others get an error, because
+    /// they may rely on it.
+    Refused,
     /// A reply did not fit after the first write. The others run without a reply.
-    AfterWrite,
+    ReplyLost,
 }
 
 /// Runs the queued commands, and writes the array of their replies. `flags` are those of all commands.
@@ -294,17 +295,18 @@ fn run_all(
         match shortage {
             Shortage::None => {
                 token::forget_denial();
+                let dirty = cx.worker.work.counts.dirty;
                 locked = run_one(cx, locked, command);
-                shortage = shortage_after(cx, command.row, before);
+                shortage = shortage_after(cx, command.row, before, dirty);
             }
-            Shortage::BeforeWrite => run::fail(cx, command.row, &NOT_RUN),
-            Shortage::AfterWrite if command.row.spec.flags.contains(Flags::READONLY) => {}
-            Shortage::AfterWrite => locked = run_one(cx, locked, command),
+            Shortage::Refused => run::fail(cx, command.row, &NOT_RUN),
+            Shortage::ReplyLost if command.row.spec.flags.contains(Flags::READONLY) => {}
+            Shortage::ReplyLost => locked = run_one(cx, locked, command),
         }
 
         if cx.worker.is_abandoned {
             return locked;
-        } else if shortage == Shortage::AfterWrite {
+        } else if shortage == Shortage::ReplyLost {
             // The remaining writes may need the memory of the replies.
             cx.out.retract(start);
         } else if !run::answers_with_push(command.row) {
@@ -312,30 +314,29 @@ fn run_all(
         }
     }
 
-    if shortage == Shortage::AfterWrite {
+    if shortage == Shortage::ReplyLost {
         output_limit::abandon_reply(cx, start);
     }
     locked
 }
 
-/// Judges a command that has just written its reply at `start`.
-fn shortage_after(cx: &Context<'_>, row: &Row, start: usize) -> Shortage {
-    let is_refused = token::was_denied() && cx.out.is_error_at(start);
+/// Judges a command that has just written its reply at `start`. `dirty` counts the changes before it.
+fn shortage_after(cx: &Context<'_>, row: &Row, start: usize, dirty: u64) -> Shortage {
+    let has_written = token::phase() >= Phase::Written;
+    let may_hide_refusal = row.spec.flags.contains(Flags::RUNS_SCRIPT) && !has_written;
+    let is_refused = token::was_denied() && (may_hide_refusal || cx.out.is_error_at(start));
     if !is_refused {
-        handler::advance_phase(row);
+        handler::advance_phase(row, cx.worker.work.counts.dirty != dirty);
     }
 
     if cx.out.has_gap() {
-        Shortage::AfterWrite
+        Shortage::ReplyLost
     } else if !is_refused {
         Shortage::None
-    } else if token::phase() < Phase::Written {
-        Shortage::BeforeWrite
-    } else if row.spec.flags.contains(Flags::WRITE) {
-        // The write alone would have exhausted the process. Its error says truly that it has not run.
-        Shortage::None
+    } else if !has_written || row.spec.flags.contains(Flags::WRITE) {
+        Shortage::Refused
     } else {
-        Shortage::AfterWrite
+        Shortage::ReplyLost
     }
 }
 

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{HandlerError, HandlerResult};
 use crate::session::Session;
-use crate::state::registry::Row;
+use crate::state::registry::{Row, Run};
 use crate::worker::{Caller, Worker};
 
 /// The error for an undeclared key in a script that was proven to use only declared keys. A bug in
@@ -66,11 +66,12 @@ pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -
 }
 
 /// Records that a command of a script or transaction has run, and was not refused for memory.
+/// `has_changed` tells whether it has counted a change. Only data commands count all of theirs.
 #[inline]
-pub(crate) fn advance_phase(row: &Row) {
-    if row.spec.flags.contains(Flags::WRITE) {
+pub(crate) fn advance_phase(row: &Row, has_changed: bool) {
+    if row.spec.flags.contains(Flags::WRITE) && (has_changed || matches!(row.run, Run::Server)) {
         token::advance(Phase::Written);
-    } else if row.spec.flags.contains(Flags::MAY_REPLICATE) {
+    } else if row.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
         token::advance(Phase::Running);
     }
 }

@@ -218,7 +218,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     };
 
     match query.target {
-        Some(target) => store(ctx, &query, &elements, &chosen, target),
+        Some(target) => store(ctx, &query, elements, &chosen, target),
         // The row of SORT says that it writes, but this call does not.
         None => Ok(token::stoppable(|| answer(ctx, &query, &elements, &chosen))?),
     }
@@ -269,26 +269,27 @@ fn sort_elements(
 /// Copies the elements that the query needs. Also returns whether the collection is a set.
 fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Elements, bool)> {
     let backwards = query.keeps_order && query.descending;
-    let mut elements = Elements::default();
     let Some(stored) = ctx.data.stored(key) else {
-        return Ok((elements, false));
+        return Ok((Elements::default(), false));
     };
 
-    let mut room = [0; 20];
-    let mut push = |entry: Entry<'_>| elements.push(entry.text(&mut room));
     if let Ok(list) = crate::list::list_view(stored) {
         let part = query.take_part(list.len());
-        if backwards {
-            list.range_rev(list.len().saturating_sub(part.start + 1), part.len())
-                .for_each(&mut push);
-        } else {
-            list.range(part.start, part.len()).for_each(&mut push);
-        }
+        let elements = Elements::collect(|push| {
+            let push = |entry: Entry<'_>| push(entry.text(&mut [0; 20]));
+            if backwards {
+                list.range_rev(list.len().saturating_sub(part.start + 1), part.len())
+                    .for_each(push);
+            } else {
+                list.range(part.start, part.len()).for_each(push);
+            }
+        })?;
         return Ok((elements, false));
     }
 
     if let Ok(set) = crate::set::set_view(stored) {
-        set.iter().for_each(&mut push);
+        let elements =
+            Elements::collect(|push| set.iter().for_each(|entry| push(entry.text(&mut [0; 20]))))?;
         return Ok((elements, true));
     }
 
@@ -296,9 +297,9 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Eleme
     let order = if backwards { Order::Descending } else { Order::Ascending };
     let part = query.take_part(zset.len());
     let ranks = if backwards { zset.len() - part.end..zset.len() - part.start } else { part };
-    for entry in zset.iter_span(ranks, order) {
-        elements.push(entry.member);
-    }
+    let elements = Elements::collect(|push| {
+        zset.iter_span(ranks.clone(), order).for_each(|entry| push(entry.member));
+    })?;
     Ok((elements, false))
 }
 
@@ -328,7 +329,7 @@ fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u
 fn store(
     ctx: &mut Ctx<'_>,
     query: &Query<'_>,
-    elements: &Elements,
+    elements: Elements,
     chosen: &[u32],
     target: &[u8],
 ) -> Result {
@@ -338,6 +339,7 @@ fn store(
     for &at in chosen {
         let element = elements.at(at);
         if query.gets.is_empty() {
+            token::check()?;
             list.push_back(page, element);
         }
         for get in &query.gets {
@@ -348,7 +350,10 @@ fn store(
         }
     }
 
-    token::check()?;
+    // The log's buffer takes the list's size, and as much again while it grows.
+    drop(elements);
+    token::reserve(if ctx.data.env.log.is_on() { 2 * list.heap_bytes() } else { 0 })?;
+
     let target = Key::new(target);
     let len = list.len();
     let entry_ref = ctx.data.find(target);
@@ -373,8 +378,10 @@ fn log(ctx: &mut Ctx<'_>, target: Key<'_>, exists: bool, list: &List) {
     if exists {
         ctx.data.effect([b"DEL", target.name].into_iter());
     }
-    let texts: Vec<Vec<u8>> = list.iter().map(Entry::to_vec).collect();
-    for some in texts.chunks(LOGGED_AT_ONCE) {
+
+    let mut entries = list.iter().peekable();
+    while entries.peek().is_some() {
+        let some = Vec::from_iter(entries.by_ref().take(LOGGED_AT_ONCE).map(Entry::to_vec));
         let mut args: Vec<&[u8]> = vec![b"RPUSH", target.name];
         args.extend(some.iter().map(Vec::as_slice));
         ctx.data.effect(args.into_iter());

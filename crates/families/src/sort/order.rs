@@ -22,6 +22,22 @@ pub(super) struct Elements {
 }
 
 impl Elements {
+    /// Copies the elements that `visit` passes on. It visits twice, so that the budget is asked first.
+    pub(super) fn collect(visit: impl Fn(&mut dyn FnMut(&[u8]))) -> Result<Self, Stop> {
+        let mut count = 0;
+        let mut size = 0;
+        visit(&mut |element| {
+            count += 1;
+            size += element.len();
+        });
+        token::reserve(size + count * size_of::<usize>())?;
+
+        let mut elements =
+            Self { bytes: Vec::with_capacity(size), ends: Vec::with_capacity(count) };
+        visit(&mut |element| elements.push(element));
+        Ok(elements)
+    }
+
     pub(super) fn push(&mut self, element: &[u8]) {
         self.bytes.extend_from_slice(element);
         self.ends.push(self.bytes.len());

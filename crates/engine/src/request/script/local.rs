@@ -227,6 +227,12 @@ impl Local {
         self.functions.get(&name.to_ascii_lowercase()).cloned()
     }
 
+    /// Resets the locals of all libraries. A preempted function may have left its own half changed.
+    pub(crate) fn unload_libraries(&mut self) {
+        self.functions.clear();
+        self.library_epoch = None;
+    }
+
     fn load_libraries(&mut self) {
         let (epoch, all): (u64, Vec<Arc<Library>>) = {
             let libraries = self.engine.scripts.libraries();

@@ -106,6 +106,45 @@ fn a_refusal_before_the_first_write_runs_nothing_and_one_after_it_closes_the_con
 }
 
 #[test]
+fn no_write_follows_a_refusal_that_it_may_rely_on() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    fill_list(client, 13_000);
+
+    for before in [
+        ["DEL nothing", "LRANGE q 0 -1"],
+        ["SET first 1", "COPY q copy"],
+        ["DEL copy", "SORT q BY nosort STORE copy"],
+        ["PING", r#"EVAL "redis.pcall('LRANGE', 'q', 0, -1) redis.call('PING')" 0"#],
+        ["PING", r#"EVAL "pcall(string.rep, 'x', 2e8) redis.call('DEL', 'q')" 0"#],
+    ] {
+        queue(client, &[before[0], before[1], "DEL q"]);
+        assert!(lacks_memory(&client.line("EXEC").items().unwrap()[2]), "{before:?}");
+        assert_eq!(client.integer("LLEN q"), 13_000);
+    }
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
+fn a_preempted_function_leaves_no_trace_in_its_library() {
+    let server = container(&["--io-threads", "4", "--busy-reply-threshold", "0"]);
+    fill_list(&mut server.client(), 12_000);
+    let library = format!(
+        "#!lua name=l\nlocal running = 0 redis.register_function('f', function()
+         running = running + 1 {LARGE_TABLE} running = running - 1 return running end)"
+    );
+    server.client().cmd(&["FUNCTION", "LOAD", &library]);
+
+    let mut clients = Vec::from_iter((0..16).map(|_| server.client()));
+    for (n, client) in clients.iter_mut().enumerate() {
+        client.send(&["FCALL", "f", "1", &n.to_string()]);
+    }
+    for client in &mut clients {
+        assert_eq!(client.reply(), Value::Integer(0));
+    }
+}
+
+#[test]
 fn the_limit_of_a_command_ends_with_its_first_write() {
     let server = container(&["--command-memory-limit", "1mb"]);
     let client = &mut server.client();

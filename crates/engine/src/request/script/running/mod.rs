@@ -117,7 +117,7 @@ pub(crate) struct Running {
     declared: Words,
     /// The script has run for long enough to count as a slow command.
     is_long: bool,
-    /// A command of the script was refused for memory.
+    /// The script or one of its commands was refused memory. The script may have caught the error.
     was_refused: bool,
     /// Number of times that the script has called TIME.
     time_calls: u64,
@@ -276,6 +276,14 @@ pub(crate) fn run(
     }
     if let Some(watch) = state.watch.take() {
         watch.end();
+        if watch.slow.is_killed() {
+            // A killed script must not run again, even if it was also preempted.
+            token::advance(Phase::Running);
+        }
+    }
+    if state.was_refused {
+        // An enclosing transaction must learn of a refusal that the script has caught.
+        token::note_denial();
     }
     local.spare = state.is_small().then_some(state);
 
@@ -287,6 +295,9 @@ pub(crate) fn run(
     }
 
     if token::must_restart() && !cx.worker.is_abandoned {
+        if call.kind == Kind::Function {
+            local.unload_libraries();
+        }
         return Err(admit::restart(cx, start, scope));
     }
 
@@ -493,6 +504,7 @@ impl Running {
         protocol: Protocol,
         out: &mut Output,
     ) -> Result {
+        self.was_refused |= token::was_denied();
         let writes = row.spec.flags.contains(Flags::WRITE);
         let is_first_write = writes && token::phase() < Phase::Written;
         if token::must_restart() || is_first_write && self.was_refused {
@@ -504,6 +516,7 @@ impl Running {
 
         token::forget_denial();
         self.worker.work.effects.begin_command();
+        let dirty = self.worker.work.counts.dirty;
         let result = match row.run {
             Run::Data => self.run_data(row, args, protocol, out),
             Run::Server => self.run_session(row, args, protocol, out),
@@ -512,7 +525,7 @@ impl Running {
         if result.is_err() && token::was_denied() {
             self.was_refused = true;
         } else {
-            handler::advance_phase(row);
+            handler::advance_phase(row, self.worker.work.counts.dirty != dirty);
         }
         if out.has_gap() { Err(Stop::Budget.into()) } else { result }
     }
