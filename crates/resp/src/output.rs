@@ -143,6 +143,12 @@ pub struct Output {
     sent: usize,
 }
 
+impl From<Vec<u8>> for Output {
+    fn from(tail: Vec<u8>) -> Self {
+        Self { tail, ..Self::default() }
+    }
+}
+
 impl Output {
     /// A writer that appends replies.
     #[inline]
@@ -157,6 +163,20 @@ impl Output {
             self.chain.seal(&mut self.tail);
         }
         &mut self.tail
+    }
+
+    /// Moves all of `other` to the end, without copying its chain. Nothing of it has been sent.
+    pub fn append(&mut self, other: Self) {
+        debug_assert_eq!(other.sent, 0);
+        self.chain.gap = self.chain.gap.or(other.chain.gap.map(|gap| self.end() + gap));
+
+        if !other.chain.chunks.is_empty() {
+            self.chain.seal(&mut self.tail);
+        }
+        for chunk in other.chain.chunks {
+            self.chain.push(chunk);
+        }
+        self.buffer().extend_from_slice(&other.tail);
     }
 
     /// The position after the last byte.

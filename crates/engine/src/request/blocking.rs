@@ -30,7 +30,7 @@ use ochre_families::list::blocking::is_enough;
 use ochre_families::stream::waiting;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{BlockedCommand, Waiter};
-use ochre_resp::{Protocol, Reply};
+use ochre_resp::{Output, Protocol, Reply};
 use ochre_types::value::Type;
 
 use crate::actions::{acl, replication};
@@ -256,7 +256,7 @@ fn serve_one(
     let command = &waiter.command;
     debug_assert!(waiter.is_claimed(), "only the thread that has claimed a waiter serves it");
     let protocol = if command.protocol == 3 { Protocol::Resp3 } else { Protocol::Resp2 };
-    let mut reply = Vec::new();
+    let mut reply = Output::default();
 
     let began_ns = engine.host.ticks_ns();
     let result = engine.registry.resolve(args).ok_or(SYNTAX).and_then(|row| {
@@ -266,14 +266,13 @@ fn serve_one(
         }
         let call = Call { row, args, keys: &[], may_block: false };
         // The writer's budget does not limit the waiter's reply.
-        let result = token::with_separate_budget(|| {
-            call_handler(data, call, Reply::new(&mut reply, protocol))
-        });
+        let result =
+            token::with_separate_budget(|| call_handler(data, call, reply.reply(protocol)));
         result.map_err(|error| error_for_waiters(data, args, error))
     });
 
     if let Err(error) = result {
-        Reply::new(&mut reply, protocol).error(error.0.as_bytes());
+        reply.reply(protocol).error(error.0.as_bytes());
     }
 
     commit::log(engine, data.work, data.db);

@@ -6,24 +6,25 @@ use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
 use ochre_config::Compat;
+use ochre_resp::Output;
 
 use crate::actions::{inbox, monitor, pubsub, slowlog, tracking, transaction};
 use crate::cluster::moves;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::{admit, blocking};
+use crate::request::{admit, blocking, output_limit};
 use crate::session::{Session, Wait};
 use crate::state::clients::FLAG_CLOSING;
 
 const NO_REPLICAS: ReplyError = ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
 
 /// The result of a blocking command.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub enum Unblocked<'a> {
     /// Another thread ran the command for the client.
     Served {
         /// The encoded reply.
-        reply: &'a [u8],
+        reply: Output,
         /// Run time of the command, in nanoseconds.
         time_ns: u64,
         /// The log offset after the command's effects; 0 if it had none.
@@ -52,9 +53,11 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let Some(blocked) = blocking::release(engine, cx.session) else { return false };
 
     let start = cx.out.end();
+    let is_rejected = matches!(result, Unblocked::Error(_))
+        && cx.worker.runtime.settings.compat == Compat::Valkey9;
     let mut served_ns = 0;
     match (result, blocked.acks) {
-        _ if let Some(step) = &blocked.next_step => {
+        (result, _) if let Some(step) = &blocked.next_step => {
             let acknowledged = match result {
                 Unblocked::Served { .. } => Ok(()),
                 Unblocked::TimedOut => Err(NO_REPLICAS),
@@ -67,7 +70,10 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
         }
         (Unblocked::Served { reply, time_ns, written_to }, _) => {
             cx.session.written_to = cx.session.written_to.max(written_to);
-            cx.reply().raw(reply);
+            cx.out.append(reply);
+            if cx.out.has_gap() {
+                output_limit::abandon_reply(cx, start);
+            }
             served_ns = time_ns;
         }
         (Unblocked::Error(text), _) => cx.reply().error(text),
@@ -76,8 +82,6 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     }
 
     let reply_bytes = cx.out.end() - start;
-    let is_rejected = matches!(result, Unblocked::Error(_))
-        && cx.worker.runtime.settings.compat == Compat::Valkey9;
     if cx.out.is_error_at(start) {
         cx.worker.count_served(blocked.row, &cx.out.line_at(start), is_rejected);
     }

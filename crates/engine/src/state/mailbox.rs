@@ -16,6 +16,7 @@ use std::sync::{Arc, PoisonError};
 use std::sync::{Mutex, MutexGuard};
 
 use ochre_os::channel::Sender;
+use ochre_resp::Output;
 
 use crate::state::leader_term::LeaderTerm;
 use crate::state::tracking::{Cause, Names};
@@ -29,7 +30,7 @@ pub enum Message {
         /// ID of the served client.
         client: u64,
         /// The encoded reply.
-        reply: Vec<u8>,
+        reply: Output,
         /// Execution time of the command, in nanoseconds.
         time_ns: u64,
         /// The log offset after the command's effects; 0 if it had none.
@@ -77,7 +78,7 @@ pub enum Message {
 impl Message {
     /// The encoded reply for a blocked client whose command has written nothing.
     pub fn reply(client: u64, reply: Vec<u8>) -> Self {
-        Self::Served { client, reply, time_ns: 0, written_to: 0 }
+        Self::Served { client, reply: reply.into(), time_ns: 0, written_to: 0 }
     }
 
     /// The client that the message is for; `None` if it is for the event loop.

@@ -194,7 +194,7 @@ impl Bench {
         match message {
             Message::Served { client, reply, time_ns, written_to } => {
                 self.with(client, |cx| {
-                    delivery::unblock(cx, Unblocked::Served { reply: &reply, time_ns, written_to })
+                    delivery::unblock(cx, Unblocked::Served { reply, time_ns, written_to })
                 });
             }
             Message::Unblock { client, error } => {

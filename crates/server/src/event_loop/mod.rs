@@ -629,7 +629,7 @@ impl EventLoop {
 
         match (message, index) {
             (Message::Served { reply, time_ns, written_to, .. }, Some(index)) => {
-                self.end_block(index, Unblocked::Served { reply: &reply, time_ns, written_to });
+                self.end_block(index, Unblocked::Served { reply, time_ns, written_to });
             }
             (Message::Unblock { error, .. }, Some(index)) => {
                 self.end_block(index, Unblocked::by_command(error));

@@ -163,7 +163,8 @@ pub fn finish(engine: &'static Engine, round: Round) {
     worker.flush_counts(engine);
     let Migration { client, event_loop, written_to, .. } = migration;
     migration.end(engine);
-    engine.send_to(event_loop, Message::Served { client, reply: out, time_ns: 0, written_to });
+    engine
+        .send_to(event_loop, Message::Served { client, reply: out.into(), time_ns: 0, written_to });
 }
 
 fn replied(text: &str) -> String {

@@ -145,6 +145,21 @@ fn a_preempted_function_leaves_no_trace_in_its_library() {
 }
 
 #[test]
+fn the_reply_for_a_blocked_client_costs_its_size_once() {
+    let server = container(&[]);
+    let [client, waiter] = &mut [server.client(), server.client()];
+    fill_list(client, 9000);
+    let before = resident_peak(&server);
+
+    waiter.send(&["BLMPOP", "0", "1", "ready", "LEFT", "COUNT", "9000"]);
+    wait_until("the client is blocked", || client.info("clients", "blocked_clients") == "1");
+    client.line("RENAME q ready");
+
+    assert_whole_list(&waiter.reply().items().unwrap()[1], 9000);
+    assert_peak_below(&server, before + 100 * MB);
+}
+
+#[test]
 fn the_limit_of_a_command_ends_with_its_first_write() {
     let server = container(&["--command-memory-limit", "1mb"]);
     let client = &mut server.client();
