@@ -12,7 +12,7 @@
 //!
 //! Source: the MessagePack specification; texts and edges of redis-server 7.0.15.
 
-use crate::lua::{Fault, Native, Work, bad_argument, long_or, made, number, string};
+use crate::lua::{Encoding, Fault, Native, Work, bad_argument, long_or, number, string};
 use crate::luau::{Args, Stack, Table, Value};
 use crate::numbers::to_long;
 
@@ -48,27 +48,27 @@ fn pack(stack: &mut Stack<'_>, args: Args<'_>) -> Native<()> {
         return Err(bad_argument(0, "pack", "MessagePack pack needs input."));
     }
     let mut out = Vec::new();
-    let mut work = Work::default();
+    let mut encoding = Encoding::default();
     for value in args.iter() {
-        pack_value(stack, value, &mut out, &mut work, 0)?;
+        pack_value(stack, value, &mut out, &mut encoding, 0)?;
     }
-    made(stack, &out)
+    encoding.finish(stack, out)
 }
 
 fn pack_value(
     stack: &mut Stack<'_>,
     value: Value<'_>,
     out: &mut Vec<u8>,
-    work: &mut Work,
+    encoding: &mut Encoding,
     depth: usize,
 ) -> Native<()> {
-    work.step(stack)?;
+    encoding.step(stack, out)?;
     match value {
         Value::String(text) => pack_string(text, out),
         Value::Boolean(value) => out.push(if value { 0xC3 } else { 0xC2 }),
         Value::Number(n) => pack_number(n, out),
         Value::Table(_) if depth == PACK_DEPTH => out.push(0xC0),
-        Value::Table(table) => pack_table(stack, table, out, work, depth + 1)?,
+        Value::Table(table) => pack_table(stack, table, out, encoding, depth + 1)?,
         _ => out.push(0xC0),
     }
     Ok(())
@@ -140,7 +140,7 @@ fn pack_table(
     stack: &mut Stack<'_>,
     table: Table<'_>,
     out: &mut Vec<u8>,
-    work: &mut Work,
+    encoding: &mut Encoding,
     depth: usize,
 ) -> Native<()> {
     let mut count = 0usize;
@@ -166,7 +166,7 @@ fn pack_table(
         for at in 1..=count {
             stack.scope(|stack| {
                 let item = stack.item(table, at);
-                pack_value(stack, item, out, work, depth)
+                pack_value(stack, item, out, encoding, depth)
             })?;
         }
         return Ok(());
@@ -178,8 +178,8 @@ fn pack_table(
         _ => header32(0xDF, count, out),
     }
     stack.each_pair(table, |stack, key, value| {
-        pack_value(stack, key, out, work, depth)?;
-        pack_value(stack, value, out, work, depth)
+        pack_value(stack, key, out, encoding, depth)?;
+        pack_value(stack, value, out, encoding, depth)
     })
 }
 

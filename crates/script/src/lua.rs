@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use ochre_base::token;
+use ochre_resp::output::CHUNK;
 
 use crate::luau::{Args, Stack, Value};
 use crate::numbers;
@@ -97,6 +98,38 @@ impl Work {
             }
         }
         Ok(())
+    }
+}
+
+/// The work of an encoder, and the full chunks of its output. One growing buffer would need up to
+/// three times its size.
+#[derive(Default)]
+pub(crate) struct Encoding {
+    work: Work,
+    chunks: Vec<Vec<u8>>,
+}
+
+impl Encoding {
+    /// Like [`Work::step`]. Takes the bytes out of the encoder's buffer if they fill a chunk.
+    pub(crate) fn step(&mut self, stack: &Stack<'_>, out: &mut Vec<u8>) -> Native<()> {
+        if out.len() >= CHUNK {
+            out.shrink_to_fit();
+            self.chunks.push(std::mem::take(out));
+        }
+        self.work.step(stack)
+    }
+
+    /// Pushes the whole output as one Lua string. `rest` is the encoder's buffer.
+    pub(crate) fn finish(mut self, stack: &mut Stack<'_>, rest: Vec<u8>) -> Native<()> {
+        if self.chunks.is_empty() {
+            return made(stack, &rest);
+        }
+
+        self.chunks.push(rest);
+        reserve(self.chunks.iter().map(Vec::len).sum())?;
+        let text = self.chunks.concat();
+        drop(self.chunks);
+        made(stack, &text)
     }
 }
 

@@ -8,11 +8,11 @@ use ochre_command::ReplyError;
 use ochre_config::Compat;
 use ochre_resp::Output;
 
-use crate::actions::{inbox, monitor, pubsub, slowlog, tracking, transaction};
+use crate::actions::{inbox, monitor, output_limit, pubsub, slowlog, tracking, transaction};
 use crate::cluster::moves;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::{admit, blocking, output_limit};
+use crate::request::{admit, blocking};
 use crate::session::{Session, Wait};
 use crate::state::clients::FLAG_CLOSING;
 

@@ -13,7 +13,7 @@ mod decode;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::lua::{Fault, Native, Work, bad_argument, format_g, int, made, string, type_name};
+use crate::lua::{Encoding, Fault, Native, bad_argument, format_g, int, string, type_name};
 use crate::luau::{Args, Stack, Table, Value};
 
 /// Hard limit on nesting depth. Each level uses a few hundred bytes of stack.
@@ -223,20 +223,21 @@ fn encode(stack: &mut Stack<'_>, shared: &Shared, args: Args<'_>) -> Native<()> 
         return Err(bad_argument(1, "encode", "expected 1 argument"));
     };
     let settings = shared.borrow();
-    let mut encoder = Encoder { settings: &settings, out: Vec::new(), work: Work::default() };
+    let mut encoder =
+        Encoder { settings: &settings, out: Vec::new(), encoding: Encoding::default() };
     encoder.value(stack, value, 0)?;
-    made(stack, &encoder.out)
+    encoder.encoding.finish(stack, encoder.out)
 }
 
 struct Encoder<'a> {
     settings: &'a Settings,
     out: Vec<u8>,
-    work: Work,
+    encoding: Encoding,
 }
 
 impl Encoder<'_> {
     fn value(&mut self, stack: &mut Stack<'_>, value: Value<'_>, depth: i32) -> Native<()> {
-        self.work.step(stack)?;
+        self.encoding.step(stack, &mut self.out)?;
         match value {
             Value::String(text) => self.string(text),
             Value::Number(n) => self.number(n)?,

@@ -160,6 +160,19 @@ fn the_reply_for_a_blocked_client_costs_its_size_once() {
 }
 
 #[test]
+fn a_script_encodes_a_large_list() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    for encoder in ["cmsgpack.pack", "cjson.encode"] {
+        fill_list(client, 4600);
+        let script = format!("return {encoder}(redis.call('LPOP', KEYS[1], 4600))");
+        let reply = client.cmd(&["EVAL", &script, "1", "q"]);
+        assert!(reply.bytes().is_some_and(|bytes| bytes.len() > 46_000_000), "{encoder}");
+    }
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
 fn the_limit_of_a_command_ends_with_its_first_write() {
     let server = container(&["--command-memory-limit", "1mb"]);
     let client = &mut server.client();
