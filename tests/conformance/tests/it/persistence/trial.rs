@@ -210,8 +210,8 @@ impl<'a> Cuts<'a> {
 
 /// Has a server with an AOF confirm a write that no observer sees. A cluster node cannot do that.
 fn write_probe(client: &mut Client) -> bool {
-    let info = client.shown("INFO persistence cluster");
-    if !info.contains("aof_enabled:1") || info.contains("cluster_enabled:1") {
+    let has_aof = client.info("persistence", "aof_enabled") == "1";
+    if !has_aof || client.info("cluster", "cluster_enabled") == "1" {
         return false;
     }
     for command in ["CONFIG SET appendfsync always", "SELECT 9", "SET probe 1"] {
