@@ -210,8 +210,9 @@ impl<'a> Cuts<'a> {
 
 /// Has a server with an AOF confirm a write that no observer sees. A cluster node cannot do that.
 fn write_probe(client: &mut Client) -> bool {
-    let has_aof = client.info("persistence", "aof_enabled") == "1";
-    if !has_aof || client.info("cluster", "cluster_enabled") == "1" {
+    let info = client.line("INFO persistence cluster");
+    let info = String::from_utf8_lossy(info.bytes().unwrap());
+    if !info.contains("aof_enabled:1") || info.contains("cluster_enabled:1") {
         return false;
     }
     for command in ["CONFIG SET appendfsync always", "SELECT 9", "SET probe 1"] {
