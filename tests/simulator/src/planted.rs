@@ -18,20 +18,20 @@ pub const PLANTED: &[Planted] = &[
     ("WaitOutLostElection", Cluster, &["protection"], 1367),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
-    ("VoteTwice", Sentinel, &["vote", "majority"], 404),
+    ("VoteTwice", Sentinel, &["vote", "majority"], 494),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
     ("LeadByPlurality", Sentinel, &["majority"], 345),
     ("FollowOldConfig", Sentinel, &["epoch"], 34),
     ("SkipElection", Sentinel, &["majority"], 4),
     ("NeverDemote", Sentinel, &["recovery"], 4),
     ("HastyDown", Sentinel, &["suspicion"], 4),
-    ("WrongReplica", Sentinel, &["choice"], 45),
+    ("WrongReplica", Sentinel, &["choice"], 345),
     ("UnsyncedVote", Sentinel, &["majority"], 4),
     ("TrustEmptyStart", Sentinel, &["protection"], 123),
-    ("StaleOffsets", Sentinel, &["choice"], 794),
+    ("StaleOffsets", Sentinel, &["choice", "loss"], 6343),
     ("IgnorePromoted", Sentinel, &["choice"], 583),
     ("UnsyncedVote", Cluster, &["majority"], 6),
-    ("VoteTwice", Cluster, &["vote", "majority"], 6),
+    ("VoteTwice", Cluster, &["vote", "majority"], 198),
     ("CountReplicas", Cluster, &["suspicion"], 99),
     ("KeepEpoch", Cluster, &["recovery", "loss"], 17),
     ("WinByPlurality", Cluster, &["majority"], 6),
@@ -41,7 +41,7 @@ pub const PLANTED: &[Planted] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"], 137),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
-    ("SkipLeasePings", Cluster, &["suspicion"], 46),
+    ("SkipLeasePings", Cluster, &["suspicion"], 348),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
@@ -50,7 +50,7 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
     ("NoCatchUp", Sentinel, &["linearizable"], 23),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 119),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 237),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 2336),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
 
