@@ -369,7 +369,7 @@ impl<'a> Data<'a> {
 
     /// Stores a value under `key`, replacing any existing one. `entry_ref` is the result of
     /// [`Data::find`].
-    #[inline]
+    #[inline(always)]
     pub fn put(
         &mut self,
         key: Key<'_>,

@@ -157,7 +157,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Parses the entry at the start of `bytes`.
-    #[inline]
+    #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Self {
         let kind = Kind::from_bits(bytes[0]);
         let access = u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0]);
@@ -283,7 +283,7 @@ impl Parts<'_> {
 }
 
 /// Writes all but the key, which ends at `at`.
-#[inline]
+#[inline(always)]
 fn write_after_key(
     bytes: &mut [u8],
     mut at: usize,

@@ -194,7 +194,7 @@ impl Shard {
     }
 
     /// Mutably borrows this shard's part of database `index`, creating it on first use.
-    #[inline]
+    #[inline(always)]
     pub fn db_mut(&mut self, index: DbIndex) -> &mut Db {
         match usize::from(index).checked_sub(1) {
             None => &mut self.first,
