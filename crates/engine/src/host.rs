@@ -26,7 +26,7 @@ use crate::state::transfer::SyncRequest;
 
 /// The engine's interface to the process, implemented by the server crate.
 ///
-/// Its own methods concern the process as a whole: settings, threads and logging.
+/// The trait's own methods concern the process as a whole: settings, threads and logging.
 pub trait Host: Clock + Storage + Links + Allocator + Send + Sync {
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.

@@ -12,7 +12,7 @@
 //!
 //! Servers have one event loop, because the suites expect the commands of two clients to take effect
 //! in the order in which they were sent. The part `loops` runs the units of `external` with four.
-//! Its `skip-loops.txt` lists the tests that need one.
+//! `skip-loops.txt` lists the tests that need one loop.
 //!
 //! Each unit's output stays in `target/upstream/logs`.
 //! `OCHRE_SERVER` names a binary to test instead of the development build.

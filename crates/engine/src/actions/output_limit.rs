@@ -50,7 +50,7 @@ pub(crate) fn consider(cx: &mut Context<'_>) {
 }
 
 /// Drops the reply at `start`, which does not fit into memory, and marks the client for disconnection.
-/// Its command has written, so an error would be a wrong answer.
+/// The command has written, so an error would be a wrong answer.
 #[cold]
 pub(crate) fn abandon_reply(cx: &mut Context<'_>, start: usize) {
     cx.out.retract(start);

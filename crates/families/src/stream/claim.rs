@@ -378,7 +378,7 @@ fn autoclaim_options(args: &[&[u8]]) -> Result<(i64, bool)> {
     while options.left() > 0 {
         if options.left() > 1 && options.take("count") {
             count = int(options.need()?).map_err(|_| BAD_COUNT)?;
-            // The same bound as in Redis.
+            // Redis has the same bound.
             if !(1..=i64::MAX / 16).contains(&count) {
                 return Err(BAD_COUNT);
             }

@@ -1,4 +1,4 @@
-//! What fits into a container with Redis fits with Ochre, and what does not fit loses nothing: R9.3.
+//! Ochre needs no larger container than Redis, and a command that does not fit loses nothing: R9.3.
 //!
 //! `ulimit -m` stands in for the container. Linux does not enforce it, so each test checks the peak.
 
