@@ -306,6 +306,27 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
+    /// Writes a bulk string that was built for this reply. A large one is not copied.
+    pub fn owned_bulk(&mut self, mut bytes: Vec<u8>) {
+        if bytes.len() <= CHUNK || self.chain.is_none() {
+            return self.bulk(bytes);
+        }
+
+        // The buffer is complete, so it needs no room to grow.
+        bytes.shrink_to_fit();
+        ochre_base::memory::set_largest_growth(0);
+        if !self.may_grow(0) {
+            return;
+        }
+
+        self.bulk_header(bytes.len());
+        if let Some(chain) = &mut self.chain {
+            chain.seal(self.out);
+            chain.push(Chunk::Owned(bytes));
+        }
+        self.raw(b"\r\n");
+    }
+
     /// Writes a bulk string. An [`Output`](crate::Output) keeps a reference instead of a copy.
     #[inline(never)]
     pub fn shared_bulk(&mut self, bytes: &Arc<Vec<u8>>) {

@@ -197,7 +197,7 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
             if let Stored::Object(value) = stored {
                 token::reserve(value.heap_bytes())?;
             }
-            ctx.reply.bulk(payload(&stored, env, Form::Own));
+            ctx.reply.owned_bulk(payload(&stored, env, Form::Own));
         }
         None => ctx.reply.null(),
     }

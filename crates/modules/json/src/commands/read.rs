@@ -133,7 +133,7 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
         }
     }
 
-    ctx.reply.bulk(printer.finish());
+    ctx.reply.owned_bulk(printer.finish());
     Ok(())
 }
 
@@ -158,7 +158,7 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
                 continue;
             }
         }
-        ctx.reply.bulk(printer.finish());
+        ctx.reply.owned_bulk(printer.finish());
     }
     Ok(())
 }

@@ -70,6 +70,16 @@ fn a_transaction_drains_a_large_list_and_its_reply_costs_its_size_once() {
 }
 
 #[test]
+fn dump_returns_a_large_list() {
+    let server = container(&["--rdbcompression", "no"]);
+    let client = &mut server.client();
+    fill_list(client, 7000);
+
+    assert!(client.line("DUMP q").bytes().is_some_and(|payload| payload.len() > 70_000_000));
+    assert_peak_below(&server, LIMIT);
+}
+
+#[test]
 fn a_script_returns_a_large_list() {
     let server = container(&[]);
     let client = &mut server.client();
