@@ -36,11 +36,12 @@ impl Cursors {
     /// of one command.
     pub(crate) fn put(&self, id: u64, cursor: Waiting) -> Result {
         let name = cursor.pipeline.request.index.name.clone();
+        let bytes: usize = self.0.lock().values().map(|it| it.size.bytes()).sum();
+        // The request may wait for the memory pool, so the lock is not held.
+        let has_room = token::has_room(bytes);
+
         let mut all = self.0.lock();
-        let bytes: usize = all.values().map(|it| it.size.bytes()).sum();
-        if !token::has_room(bytes)
-            || all.keys().filter(|(index, _)| *index == name).count() >= CURSORS_MAX
-        {
+        if !has_room || all.keys().filter(|(index, _)| *index == name).count() >= CURSORS_MAX {
             return Err(error!("Too many cursors allocated for index"));
         }
         all.insert((name, id), cursor);

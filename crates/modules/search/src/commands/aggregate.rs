@@ -106,6 +106,9 @@ fn cursor(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(2))?.ok_or(UNKNOWN)?;
     let id = parse_u64(ctx.arg(3)).ok_or_else(|| error!("Bad cursor ID"))?;
     cursors.expire(ctx.now().steady_ms);
+
+    // Reading or deleting a cursor cannot be repeated.
+    token::advance(token::Phase::Running);
     match &*keyword(ctx.arg(1)) {
         "READ" => {
             let mut args = Cursor::new(ctx.args, 4);
