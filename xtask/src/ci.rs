@@ -263,7 +263,8 @@ pub(crate) fn soak() -> Result<()> {
         count_tests(tests.env("OCHRE_SIM_NODES", "1000"), tally)
     });
     report.stage("random commands", |tally| {
-        let mut tests = conformance(&["differential::"])?;
+        let mut tests =
+            conformance(&["differential::", "replication::replay::", "process::written_files::"])?;
         tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000");
         count_tests(tests.env("OCHRE_TIER", "full"), tally)
     });

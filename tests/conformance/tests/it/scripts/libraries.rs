@@ -94,7 +94,8 @@ fn differences(pair: &mut Pair, calls: &[String]) -> Vec<String> {
 
 /// Tries each line of `calls.txt` with `count` lists of arguments.
 fn compare(mut pair: Pair, count: usize) {
-    let seed = std::env::var("OCHRE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed = crate::seed();
+    let _print = crate::PrintSeed(seed);
     let text = read("libraries/calls.txt");
     let mut generator = Generator { kinds: BTreeMap::new(), rng: Rng::new(seed) };
 
