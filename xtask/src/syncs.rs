@@ -1,4 +1,4 @@
-//! Finds each fsync in the server's sources, for the stage that proves that each one is needed.
+//! Finds each fsync in the server's sources, for the step that proves that each one is needed.
 
 use anyhow::Result;
 

@@ -33,8 +33,8 @@ const COPY_MAX: usize = 264;
 const DISTANCE_MAX: usize = 1 << 13;
 /// Maximum expansion ratio: three compressed bytes can encode 264 bytes.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
-/// The search step grows by one for every 2^`TIMEOUT_BITS` bytes without a match.
-const TIMEOUT_BITS: u32 = 7;
+/// The search step grows by one for every 2^`SKIP_BITS` bytes without a match.
+const SKIP_BITS: u32 = 7;
 
 /// Appends the compressed `input` to `out`. Returns false, leaving `out` unchanged, if that needs
 /// more than `limit` bytes.
@@ -157,7 +157,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
         let last = std::mem::replace(&mut seen[slot(now)], at as u32 + 1).checked_sub(1);
         let last = last.map(|last| last as usize).filter(|last| at - last <= DISTANCE_MAX);
         let Some(before) = last.filter(|last| three(input, *last) == Some(now)) else {
-            at += 1 + ((at - copied) >> TIMEOUT_BITS);
+            at += 1 + ((at - copied) >> SKIP_BITS);
             continue;
         };
 

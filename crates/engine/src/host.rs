@@ -125,7 +125,7 @@ pub trait Storage {
     /// The offset up to which this node may count towards a majority of its group; `None` if it may not.
     fn stored_offset(&self, engine: &Engine) -> Option<u64>;
 
-    /// Makes this node's promise durable, if the node would keep its ID over a crash.
+    /// Makes this node's vote durable, if the node would keep its ID over a crash.
     fn store_identity(&self, engine: &Engine) -> io::Result<()>;
 
     /// Keeps the files that can undo a new mass deletion, if there are any. The caller holds the

@@ -462,7 +462,7 @@ impl Tracking {
     pub(crate) fn registers(&self) -> bool {
         !self.bcast
             && match self.caching {
-                Some(announced) => announced,
+                Some(caches) => caches,
                 None => !self.optin,
             }
     }

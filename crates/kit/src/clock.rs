@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reliable_time_is_shorter_than_the_lease() {
+    fn the_validity_is_shorter_than_the_lease() {
         assert_eq!(validity(Duration::from_secs(10)), Duration::from_millis(9895));
         assert_eq!(validity(Duration::from_millis(4)), Duration::ZERO);
     }

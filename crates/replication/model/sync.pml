@@ -1,7 +1,7 @@
 /* A model of synchronous replication, for Spin 6.5. The rules are in docs/internals/sync.md.
    `cargo xtask ci model` runs all rows and mistakes below.
 
-   RUN, in an empty folder, with the options of a row below in place of OPTIONS:
+   RUN, in an empty directory, with the options of a row below in place of OPTIONS:
 
        spin OPTIONS -a sync.pml
        gcc -O2 -w -DSAFETY -DNOREDUCE -DMEMLIM=3500 -o pan pan.c

@@ -132,7 +132,7 @@ pub(super) const ROWS: &[Directive] = &[
         "cluster-seeds",
         Kind::Text,
         "",
-        "Cluster bus addresses to contact when no known node is reachable, as `host:port` \
+        "Cluster bus addresses to contact while most primaries are unreachable, as `host:port` \
          separated by spaces.",
     ),
     row(

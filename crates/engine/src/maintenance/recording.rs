@@ -25,11 +25,11 @@ pub fn record(engine: &Engine, now: Now) {
     let (totals, slowest_ns) = totals(engine, now);
     let observed_state = observed_state(engine);
     let before = engine.diagnostics.last.lock().take();
-    if let Some((totals_before, situation_before)) = before {
+    if let Some((totals_before, state_before)) = before {
         let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
         let sample = Sample { slowest_us, ..sample(engine, &totals_before, &totals) };
         engine.diagnostics.recorder.lock().add(&sample);
-        for (kind, text) in changes(&situation_before, &observed_state) {
+        for (kind, text) in changes(&state_before, &observed_state) {
             engine.diagnostics.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
         }
     }

@@ -3,7 +3,7 @@
 //! The task sends a PING every second, so that a silent server is noticed. It replaces a connection
 //! that is silent or cut, and ends when the server is no longer a primary.
 //!
-//! **Trust.** A near value is valid only while its invalidation could arrive. A reply to a PING
+//! **Tracking lease.** A near value is valid only while its invalidation could arrive. A reply to a PING
 //! proves that for the time before the PING was sent. So a [`TrackingLease`] lapses by itself when the
 //! proof gets too old, even if this process was paused and the task has not run yet.
 

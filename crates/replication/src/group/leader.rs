@@ -242,7 +242,7 @@ impl Machine {
             *newest = sent_at.max(*newest);
 
             // IDs that have ended must not pile up.
-            let kept_ms = self.config.timeout_ms();
+            let kept_ms = self.config.member_timeout_ms();
             leader.heartbeats.retain(|_, at| sent_at - *at <= kept_ms);
             self.update_commit_and_lease();
         }
@@ -278,7 +278,7 @@ impl Machine {
         if leader.commit_offset == 0 {
             return;
         }
-        leader.renew_lease(membership, self.me.id, now, self.config.timeout_ms());
+        leader.renew_lease(membership, self.me.id, now, self.config.member_timeout_ms());
 
         // A learner's target moves in steps, so that it can be reached under constant writes.
         if now - leader.promotion_offset_at >= LAG_MS {
@@ -305,7 +305,7 @@ impl Machine {
         self.supports(leader, member.id, LEASE_MS)
             && match_offset.is_some_and(|it| *it >= leader.membership_offset)
             && !self.is_replaced(member)
-            && !leader.is_stalled(member.id, self.facts.now - self.config.timeout_ms())
+            && !leader.is_stalled(member.id, self.facts.now - self.config.member_timeout_ms())
     }
 
     /// Whether this node leads a group that has all its members.
@@ -389,7 +389,7 @@ impl Machine {
 
     /// Whether a member is silent, is stalled, or has lost its ID.
     fn has_failed(&self, leader: &Leader, member: &Member) -> bool {
-        let timeout_ms = self.config.timeout_ms();
+        let timeout_ms = self.config.member_timeout_ms();
         let is_silent = self.facts.now - leader.membership_at >= timeout_ms
             && !self.supports(leader, member.id, timeout_ms);
         let is_stalled =

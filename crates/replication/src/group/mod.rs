@@ -86,7 +86,7 @@ pub struct Config {
 
 impl Config {
     /// The time for which a member may be silent or make no progress.
-    fn timeout_ms(self) -> Millis {
+    fn member_timeout_ms(self) -> Millis {
         self.timeout_ms.max(LEASE_MS)
     }
 

@@ -67,7 +67,7 @@ struct World {
     committed: Vec<Entry>,
     led_terms: Vec<u64>,
     /// The highest term of each ID.
-    votes: BTreeMap<NodeId, u64>,
+    highest_terms: BTreeMap<NodeId, u64>,
 }
 
 type Verdict = Result<(), &'static str>;
@@ -122,7 +122,7 @@ impl World {
             entries: 0,
             committed: Vec::new(),
             led_terms: Vec::new(),
-            votes: BTreeMap::new(),
+            highest_terms: BTreeMap::new(),
         }
     }
 
@@ -355,7 +355,7 @@ impl World {
         self.machine(at).check_invariants();
         let me = self.machine(at).me;
         let Node { machine, log, .. } = &self.nodes[at];
-        let earlier = self.votes.insert(me.id, me.current_term);
+        let earlier = self.highest_terms.insert(me.id, me.current_term);
         require(earlier <= Some(me.current_term), "an ID has forgotten a vote")?;
         require(
             machine.is_loading || machine.position() >= me.acknowledged,

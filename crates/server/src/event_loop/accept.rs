@@ -102,9 +102,9 @@ impl LoopInbox {
 impl Shared {
     /// Passes a connection to the event loop that has the fewest.
     fn distribute(&self, arrival: Arrival) {
-        let least = self.inboxes.iter().min_by_key(|intake| intake.load.load(Ordering::Relaxed));
-        if let Some(intake) = least {
-            intake.hand_over(arrival);
+        let least = self.inboxes.iter().min_by_key(|inbox| inbox.load.load(Ordering::Relaxed));
+        if let Some(inbox) = least {
+            inbox.hand_over(arrival);
         }
     }
 }
@@ -161,14 +161,14 @@ impl EventLoop {
     }
 
     pub(super) fn drain_inbox(&mut self) {
-        let intake = self.own_inbox();
-        let Queue { arrivals, returned } = std::mem::take(&mut *intake.queue.lock());
+        let inbox = self.own_inbox();
+        let Queue { arrivals, returned } = std::mem::take(&mut *inbox.queue.lock());
         for returned in returned {
             self.take_back(returned);
         }
         for arrival in arrivals {
             if let Err(error) = self.admit(arrival) {
-                intake.left();
+                inbox.left();
                 crate::process::log::verbose(&format!(
                     "Dropped a client connection during setup: {error}"
                 ));

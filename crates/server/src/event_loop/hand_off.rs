@@ -10,12 +10,12 @@
 //! (expiry, eviction, starting a snapshot).
 //!
 //! **Ownership.** The thread has its stack, its buffers, its interpreter and its [`Worker`]. The
-//! loop has `Io`, its mailbox, its intake, and the statistics under its number. A connection has
+//! loop has `Io`, its mailbox, its inbox, and the statistics under its number. A connection has
 //! its socket, session and output, and belongs to one thread at a time.
 //!
 //! **Invariants**
 //! - An event loop has one owner, recorded in its slot. A thread that lost its loop holds an empty
-//!   `Io`, and uses the mailbox and intake only to return its state.
+//!   `Io`, and uses the mailbox and inbox only to return its state.
 //! - Work that may block on a shard lock or be slow runs only while the event loop is parked.
 //! - When a run starts, the iteration's remaining work is in `Io`, never on the thread's stack.
 //! - Events for a connection on another thread wait for its return ([`super::connections`]).
@@ -56,7 +56,7 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const WORK_NS: u64 = 500_000;
 /// Number of watchdog checks after which a command counts as slow even if it uses no CPU, as when
 /// blocked on a lock or the disk.
-const TIMEOUT: u32 = 5;
+const POLLS_MAX: u32 = 5;
 /// Consecutive checks without client commands before the watchdog sleeps.
 const QUIET: u32 = 25;
 /// Polling interval while DEBUG SLEEP suspends the server.
@@ -345,7 +345,7 @@ impl EventLoop {
 
                 // A thread that has used no CPU may only be preempted, so it gets more time.
                 let works = used_ns.saturating_sub(seen.used_ns) >= WORK_NS;
-                let is_long = is_declared_long || works || seen.polls >= TIMEOUT;
+                let is_long = is_declared_long || works || seen.polls >= POLLS_MAX;
                 if is_long
                     && !self.engine.primary_link.is_halted()
                     && self.take_over(index, now.runs)

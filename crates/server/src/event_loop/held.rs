@@ -41,7 +41,7 @@ impl EventLoop {
             if matches!(session.wait, Some(Wait::Paused)) {
                 self.io.messages.push_back(Message::Resume { client: session.id() });
             }
-            self.flush_durable_output(index, flushed);
+            self.flush_output(index, flushed);
         }
         if outcome == Outcome::Unknown {
             self.close(index);

@@ -95,7 +95,7 @@ pub(crate) struct Shared {
     pub(crate) group: GroupSwitch,
     /// The process' score for the kernel's out-of-memory killer.
     pub(crate) oom_score: OomScore,
-    /// One intake queue per event loop.
+    /// One inbox per event loop.
     pub(crate) inboxes: Vec<LoopInbox>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
@@ -576,10 +576,10 @@ impl EventLoop {
 
     /// Flushes a connection mid-iteration.
     fn flush(&mut self, index: usize) {
-        self.flush_durable_output(index, &self.flush_aof());
+        self.flush_output(index, &self.flush_aof());
     }
 
-    fn flush_durable_output(&mut self, index: usize, flushed: &FlushAttempted) {
+    fn flush_output(&mut self, index: usize, flushed: &FlushAttempted) {
         let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
         let next = connection.flush(flushed, &mut self.traffic);
@@ -602,7 +602,7 @@ impl EventLoop {
             self.release_output(&flushed);
         }
         for index in dirty.drain(..) {
-            self.flush_durable_output(index, &flushed);
+            self.flush_output(index, &flushed);
         }
         self.io.dirty = dirty;
     }

@@ -216,8 +216,8 @@ pub(crate) fn start(
 pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
     shared.aof.close();
     shared.listening.close();
-    for intake in &shared.inboxes {
-        intake.clear();
+    for inbox in &shared.inboxes {
+        inbox.clear();
     }
     engine.free();
 }

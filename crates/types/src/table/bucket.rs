@@ -3,7 +3,7 @@
 //! ```text
 //! 0..48    12 values (u32)
 //! 48..60   12 tags (u8): eight bits of the hash, compared before a value is followed
-//! 60..64   a little-endian word: bit i says that lane i is taken; bit 12 + i that its value is a guest, whose home is
+//! 60..64   a little-endian word: bit i says that lane i is taken; bit 12 + i that its value is displaced: its home is
 //!          an earlier bucket; the upper eight count the values at home here that lie in a later one (`overflow_count`)
 //! ```
 //!

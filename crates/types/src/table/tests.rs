@@ -16,7 +16,7 @@ fn poor(value: u32) -> u64 {
     mix(value % 97) & 0xF000_0000_0FFF_FFFF
 }
 
-/// Checks each bucket's displaced count and guest bits.
+/// Checks each bucket's overflow count and displaced mask.
 fn check_counts(table: &Table, hash: fn(u32) -> u64) {
     for segment in &table.segments {
         let shift = HOME_BITS - segment.buckets.len().trailing_zeros();

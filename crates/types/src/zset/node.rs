@@ -4,7 +4,7 @@
 //! leaf   (L = 127: 1020 bytes)   [len 2][pad 2] slots: L x [prefix 4][ref 4]
 //! inner  (F = 72: about 1.5 KB)  seps:   F x first slot of the child's subtree, exactly
 //!                                counts: F x slots in the child's subtree (u32)
-//!                                kids:   F x page of a leaf, or of an inner node
+//!                                children:   F x page of a leaf, or of an inner node
 //! ```
 //!
 //! A full node first shifts items into half of a neighbour's free space; only when both neighbours

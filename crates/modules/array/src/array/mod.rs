@@ -138,7 +138,7 @@ impl Array {
     }
 
     /// The `count` indexes that end at `newest`, oldest first, as two ranges because they may wrap
-    /// around. `count` must not exceed both the length and `newest + 1`.
+    /// around. `count` must not exceed the larger of the length and `newest + 1`.
     pub(crate) fn ending_at(&self, newest: u64, count: u64) -> [Range<u64>; 2] {
         let len = self.len();
         let end = newest + 1;

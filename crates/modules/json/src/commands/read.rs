@@ -193,7 +193,7 @@ struct Failures {
 }
 
 /// Writes a reply for the matches of the path in argument 2 that pass `accepts`.
-fn lookup_read(
+fn reply_for_matches(
     ctx: &mut Ctx<'_>,
     accepts: fn(Kind<'_>) -> bool,
     write: fn(&mut Reply<'_>, Node<'_>),
@@ -235,7 +235,7 @@ fn strlen(ctx: &mut Ctx<'_>) -> Result {
         no_match: |path| Some(missing(path, "")),
         other_type: |_, found| wrong_type("string", found),
     };
-    lookup_read(ctx, |kind| matches!(kind, Kind::String(_)), write_length, &failures)
+    reply_for_matches(ctx, |kind| matches!(kind, Kind::String(_)), write_length, &failures)
 }
 
 fn arrlen(ctx: &mut Ctx<'_>) -> Result {
@@ -244,7 +244,7 @@ fn arrlen(ctx: &mut Ctx<'_>) -> Result {
         no_match: |path| Some(missing_as_given(path, "")),
         other_type: |path, _| missing_as_given(path, " or not an array"),
     };
-    lookup_read(ctx, |kind| matches!(kind, Kind::Array(_)), write_length, &failures)
+    reply_for_matches(ctx, |kind| matches!(kind, Kind::Array(_)), write_length, &failures)
 }
 
 fn objlen(ctx: &mut Ctx<'_>) -> Result {
@@ -253,7 +253,7 @@ fn objlen(ctx: &mut Ctx<'_>) -> Result {
         no_match: |_| None,
         other_type: |_, found| wrong_type("object", found),
     };
-    lookup_read(ctx, |kind| matches!(kind, Kind::Object(_)), write_length, &failures)
+    reply_for_matches(ctx, |kind| matches!(kind, Kind::Object(_)), write_length, &failures)
 }
 
 fn objkeys(ctx: &mut Ctx<'_>) -> Result {
@@ -266,7 +266,7 @@ fn objkeys(ctx: &mut Ctx<'_>) -> Result {
         reply.array(object.children().count());
         object.children().for_each(|member| reply.bulk(member.name()));
     };
-    lookup_read(ctx, |kind| matches!(kind, Kind::Object(_)), write, &failures)
+    reply_for_matches(ctx, |kind| matches!(kind, Kind::Object(_)), write, &failures)
 }
 
 /// Writes a reply for the matches of the path in argument `at + 1`, whatever their type. Returns

@@ -23,7 +23,7 @@ impl Graph {
                 self.edit(orphan, level, |links| links.retain(|link| *link != node));
             }
             match duplicate {
-                // The next twin takes the node's place.
+                // The next duplicate takes the node's place.
                 Some(duplicate) if level == 0 => {
                     orphans.iter().for_each(|n| self.connect(*n, duplicate, 0));
                 }

@@ -310,7 +310,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
     /// Shortens a file to `bytes`. Returns the path of the file that has the rest.
     fn cut(&mut self, part: &Part, bytes: u64) -> Result<PathBuf, CheckError> {
         let failed = |error| CheckError::Truncate { name: part.name.clone(), error };
-        // A node that may lack acknowledged writes must join its group as a newcomer.
+        // A node that may lack acknowledged writes must join its group as a learner.
         identity::remove(&part.path.with_file_name("..")).map_err(failed)?;
         let copy = keep::cut_tail(&part.path, bytes).map_err(failed)?;
         File::adopt(&part.path, bytes).map_err(failed)?;

@@ -396,7 +396,7 @@ mod tests {
         std::fs::write(dir.join(name), &text).unwrap();
         let entry = Entry { name: name.to_owned(), seq: 1, part: Part::Increment };
         let manifest = Manifest { increments: vec![entry], ..Manifest::default() };
-        let poll = |until: &str| {
+        let offset_of = |until: &str| {
             let until = Until::parse(until).unwrap();
             let scan = scan(&dir, &manifest, Some(&until)).unwrap();
             until.choose(&scan).map(|place| place.offset)
@@ -407,14 +407,18 @@ mod tests {
         assert_eq!(listed, [(first + 9, Some(200)), (flush, Some(300))]);
         assert!(all[0].what.starts_with("UNLINK k0: 120 keys"), "{}", all[0].what);
         assert!(all[1].what.starts_with("FLUSHALL of about 30 keys"), "{}", all[1].what);
-        assert_eq!(poll("before:flushall").unwrap(), flush);
-        assert_eq!(poll("before:UNLINK k7").unwrap(), first + 9, "a transaction is left out whole");
-        assert_eq!(poll("time:150").unwrap(), first);
-        assert_eq!(poll("time:250").unwrap(), flush - 9);
-        assert_eq!(poll(&format!("offset:{name}:{}", flush - 20)).unwrap(), first + 9);
-        assert_eq!(poll(&format!("offset:{name}:{flush}")).unwrap(), flush);
+        assert_eq!(offset_of("before:flushall").unwrap(), flush);
+        assert_eq!(
+            offset_of("before:UNLINK k7").unwrap(),
+            first + 9,
+            "a transaction is left out whole"
+        );
+        assert_eq!(offset_of("time:150").unwrap(), first);
+        assert_eq!(offset_of("time:250").unwrap(), flush - 9);
+        assert_eq!(offset_of(&format!("offset:{name}:{}", flush - 20)).unwrap(), first + 9);
+        assert_eq!(offset_of(&format!("offset:{name}:{flush}")).unwrap(), flush);
         for refused in ["time:300", "before:GET", "offset:b:0", &format!("offset:{name}:99999")] {
-            assert!(poll(refused).is_err(), "{refused}");
+            assert!(offset_of(refused).is_err(), "{refused}");
         }
         drop(std::fs::remove_dir_all(dir));
     }
