@@ -434,6 +434,9 @@ fn a_replica_and_the_append_only_file_reach_the_same_digest() {
     assert_eq!(writer.integer("WAIT 1 10000"), 1);
     let digest = writer.shown("DEBUG DIGEST");
     assert_eq!(reader.shown("DEBUG DIGEST"), digest);
+
+    // The replica would resynchronize after DEBUG LOADAOF, and its snapshot would fail DEBUG RELOAD.
+    drop(replica);
     for line in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
         assert_eq!(writer.shown(line), "OK");
         assert_eq!(writer.shown("DEBUG DIGEST"), digest, "{line}");
