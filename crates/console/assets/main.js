@@ -251,6 +251,17 @@ async function pollRecorder(isFull) {
   }
 }
 
+/** @type {Promise<unknown> | null} */
+let pendingInfo = null;
+
+// A pause may begin just before INFO is sent. So the wait has a limit, and the next poll finds the pause.
+function refreshInfo() {
+  pendingInfo ??= ask(['INFO'])
+    .then(([reply]) => (S.info = infoOf(reply)))
+    .finally(() => (pendingInfo = null));
+  return Promise.race([pendingInfo, new Promise(resolve => setTimeout(resolve, SILENCE_MS))]);
+}
+
 /**
  * Returns when the answers are in. A refusal, such as BUSY, is shown above the screen.
  * @param {boolean} isFull
@@ -266,7 +277,7 @@ async function poll(isFull) {
   );
   // RECORDER answers during CLIENT PAUSE ALL. INFO would wait, and the page with it.
   const isPaused = () => S.findings?.some(it => it.title[1] === 'All commands wait in a pause');
-  const pollInfo = async () => isFull && !isPaused() && (S.info = infoOf((await ask(['INFO']))[0]));
+  const pollInfo = async () => isFull && !isPaused() && refreshInfo();
   const steps = [recorder, recorder.then(pollInfo, pollInfo)];
   const limit = S.info.maxmemory;
   // A stopped process still accepts connections.
