@@ -72,7 +72,7 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
     session.info.set_waiting(Some(Arc::clone(&waiter)));
     begin(cx, row, Some(waiter));
     if let Some(blocked) = cx.session.blocked_mut() {
-        blocked.deadline = block.deadline;
+        blocked.deadline = block.deadline.map(round_up);
         blocked.on_timeout = block.on_timeout;
     }
 }
@@ -114,6 +114,11 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
     cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
 }
 
+/// Adds the fraction of a millisecond that the clock has dropped, so that no timeout comes early.
+fn round_up(deadline: Millis) -> Millis {
+    deadline.saturating_add(1)
+}
+
 /// Blocks the client until `wait` is met, or until `deadline` in steady milliseconds.
 pub(crate) fn await_acks(
     cx: &mut Context<'_>,
@@ -126,7 +131,7 @@ pub(crate) fn await_acks(
     cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
     begin(cx, row, Some(Arc::clone(&waiter)));
     if let Some(blocked) = cx.session.blocked_mut() {
-        blocked.deadline = deadline;
+        blocked.deadline = deadline.map(round_up);
         blocked.acks = Some(wait);
         blocked.next_step = next_step;
     }
