@@ -181,6 +181,8 @@ fn eviction_counts_the_memory_that_an_index_will_free() {
 fn a_small_request_cannot_take_much_memory() {
     let server = Server::ochre(&["--command-memory-limit", "16mb", "--save", ""]);
     let client = &mut server.client();
+    // On a busy machine, a query would reach its timeout before its budget.
+    assert_eq!(client.shown("CONFIG SET search-timeout 600000"), "OK");
     let text = "word ".repeat(200_000);
     client.line("FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC");
     client.line("FT.CREATE h SCHEMA text TEXT");
