@@ -37,6 +37,8 @@ pub enum Trace {
     ConnectingToPrimary { host: String },
     /// The primary has answered PSYNC with a full synchronization.
     FullSyncStarted,
+    /// The replica at `host` could resume, but the backlog no longer has the `bytes` that it lacks.
+    BacklogMissed { host: String, bytes: u64 },
     /// A replica begins to load its primary's snapshot.
     FullSyncLoading,
     /// A replica has loaded its primary's snapshot.
@@ -102,6 +104,8 @@ pub enum Trace {
     GroupCreated,
     /// A primary fetches newer data before it leads.
     CatchingUp,
+    /// A candidate that relies on an unclean vote has stopped waiting for the other members.
+    UncleanWaitExpired,
     /// A leader has begun `term`, or has changed the members in it.
     Leading { term: u64 },
     /// The source of a slot migration has appended its entry.

@@ -3,7 +3,7 @@
 //! Reads and writes use raw system calls. The wrappers of libc are cancellation points, which cost
 //! two atomic instructions each in a process with threads.
 //!
-//! A simulation has TCP sockets only, and no host name but `localhost`.
+//! A simulation has TCP sockets only.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
@@ -22,9 +22,10 @@ use crate::simulation::{Endpoint, Resource, Simulation};
 
 /// The addresses of a host, which is a name or an IP address. May block for seconds.
 pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if Simulation::current().is_some() {
+    if let Some(simulation) = Simulation::current() {
         let host = if host == "localhost" { "127.0.0.1" } else { host };
-        let ip: IpAddr = host.parse().map_err(io::Error::other)?;
+        let ip = host.parse::<IpAddr>().ok().or_else(|| simulation.resolve(host));
+        let ip = ip.ok_or_else(|| io::Error::other("failed to lookup address information"))?;
         return Ok(vec![(ip, port).into()]);
     }
     Ok((host, port).to_socket_addrs()?.collect())

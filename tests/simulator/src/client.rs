@@ -36,6 +36,22 @@ impl Client {
         self.connection.send(&bytes)
     }
 
+    /// Sends commands that are split into words already, and returns their replies.
+    pub(crate) fn run(&mut self, commands: &[Vec<Vec<u8>>]) -> io::Result<Vec<Value>> {
+        let mut bytes = Vec::new();
+        for command in commands {
+            push_command(&mut bytes, command);
+        }
+
+        self.connection.send(&bytes)?;
+        commands.iter().map(|_| self.reply()).collect()
+    }
+
+    /// Whether the node has closed the connection.
+    pub(crate) fn is_closed(&mut self) -> bool {
+        self.connection.stream().socket().has_hung_up()
+    }
+
     /// The next reply.
     pub(crate) fn reply(&mut self) -> io::Result<Value> {
         Ok(self.connection.reply(self.timeout)?.ok_or(io::ErrorKind::TimedOut)?)

@@ -3,19 +3,21 @@
 //! A fault strikes after a random pause, or just after a line in a log. So many strike in the middle
 //! of a start, a save, a synchronization or an election. Faults overlap, and each one ends.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ochre_base::trace::Trace;
 use ochre_disk::testing::{Image, Operation};
 use ochre_os::process::{SIGKILL, SIGTERM};
+use ochre_os::simulation::{Dns, Exit};
 use ochre_os::thread;
 
 use crate::dice::Dice;
-use crate::history::{Block, Cause, Filter, Role, Trouble, is};
+use crate::history::{Block, Cause, Filter, NEVER, Role, Trouble, is};
 use crate::plan::Persistence;
 use crate::run::{Run, join, spawn};
-use crate::world::{NodeId, host};
-use crate::{millis, seconds};
+use crate::world::{NodeId, host, name};
+use crate::{kubernetes, millis, seconds};
 
 /// The interval at which all nodes are polled.
 const LOOK: Duration = millis(25);
@@ -53,6 +55,10 @@ pub(crate) enum Fault {
     SlowDisk,
     FailingDisk,
     ClockStep,
+    /// A kill. The first of the affected nodes starts with a damaged file.
+    Damage,
+    StaleDns,
+    NoDns,
 }
 
 impl Fault {
@@ -71,6 +77,9 @@ impl Fault {
             Self::SlowDisk => "has a slow disk for",
             Self::FailingDisk => "has a failing disk for",
             Self::ClockStep => "has a wrong date for",
+            Self::Damage => "is killed, perhaps with damage to a file, and stays down for",
+            Self::StaleDns => "has stale DNS for",
+            Self::NoDns => "has no DNS for",
         }
     }
 
@@ -98,6 +107,7 @@ enum Files {
     Own,
     Gone,
     Old(Image),
+    Damaged,
 }
 
 /// The way in which a node starts after its process has ended.
@@ -116,6 +126,8 @@ impl Default for Restart {
 /// Watches all nodes, and starts those that have ended. Never returns.
 pub(crate) fn supervise(run: &Run) {
     let world = run.world;
+    let dice = &mut Dice::new(run.plan.system.seed);
+    let mut moved = BTreeSet::new();
     loop {
         thread::sleep(LOOK);
         for node in run.plan.nodes() {
@@ -123,25 +135,93 @@ pub(crate) fn supervise(run: &Run) {
             if world.exit(node).is_none() {
                 continue;
             }
+
             let life = world.life(node);
+            if let Some(kubernetes) = run.plan.kubernetes
+                && moved.insert(life)
+            {
+                kubernetes::move_node(run, kubernetes, node, dice);
+            }
+
             let ended = world.history().lives[life].span.end;
             if world.now() < ended + run.restarts.lock()[node].delay {
                 continue;
             }
-            match std::mem::take(&mut run.restarts.lock()[node]).files {
-                Files::Own => {}
-                Files::Gone => world.replace_data(node, None),
-                Files::Old(image) => world.replace_data(node, Some(&image)),
-            }
-            if run.plan.servers.get(node).is_some_and(|it| it.persistence.has_aof()) {
-                // CONFIG REWRITE may have stored a moment in which the operator had switched it off.
-                world.reconfigure(node, "appendonly yes");
-            }
+
+            prepare_files(run, node, dice);
             let span = ended..world.now() + seconds(1);
             world.history().troubles.push(Trouble { node, cause: Cause::Down, span });
             world.note(format!("node {node} starts"));
+            world.simulation.publish_name(&name(node), host(node));
             world.start(node);
         }
+    }
+}
+
+/// Gives a node the files for its next start.
+fn prepare_files(run: &Run, node: NodeId, dice: &mut Dice) {
+    let world = run.world;
+    let refuses_files =
+        world.exit(node) == Some(Exit::Code(1)) && world.history().is_damaged(node, world.now());
+
+    let files = std::mem::take(&mut run.restarts.lock()[node]).files;
+    match files {
+        Files::Own if !refuses_files => {}
+        Files::Own | Files::Gone => world.replace_data(node, None),
+        Files::Old(image) => world.replace_data(node, Some(&image)),
+        Files::Damaged => {
+            let mut image = world.image(node);
+            if let Some(text) = kubernetes::damage(&mut image, dice) {
+                world.note(format!("on node {node}, {text}"));
+                world.history().damages.push((node, world.now()));
+                world.replace_disk(node, image);
+            }
+        }
+    }
+
+    if run.plan.servers.get(node).is_some_and(|it| it.persistence.has_aof()) {
+        // CONFIG REWRITE may have stored a moment in which the operator had switched it off.
+        world.reconfigure(node, "appendonly yes");
+    }
+}
+
+/// Stops each of `nodes`, or blocks some or all of its routes, for as long as `work` runs.
+pub(crate) fn with_lasting_faults(
+    run: &Run,
+    nodes: &[NodeId],
+    dice: &mut Dice,
+    work: impl FnOnce(),
+) {
+    let world = run.world;
+    let mut blocked = Vec::new();
+    for &node in nodes {
+        let fault = dice.pick(&[Fault::Pause, Fault::Isolation, Fault::Partition]);
+        world.note(format!("node {node} {} good", fault.description()));
+        if fault == Fault::Pause {
+            world.note_trouble(node, Cause::Stopped, NEVER);
+            world.simulation.stop_process(world.process(node));
+            continue;
+        }
+
+        let others = run.plan.nodes().filter(|other| *other != node);
+        let routes = others.flat_map(|other| [(node, other), (other, node)]);
+        blocked.extend(routes.filter(|_| fault == Fault::Isolation || dice.one_in(3)));
+    }
+
+    world.note(format!("the routes {blocked:?} are blocked"));
+    for &(from, to) in &blocked {
+        world.note_trouble(from, Cause::CutOff, NEVER);
+        world.note_trouble(to, Cause::CutOff, NEVER);
+        world.simulation.block(host(from), host(to));
+    }
+
+    work();
+
+    for (from, to) in blocked {
+        world.simulation.unblock(host(from), host(to));
+    }
+    for &node in nodes {
+        world.simulation.continue_process(world.process(node));
     }
 }
 
@@ -209,7 +289,7 @@ fn ends_ids(run: &Run, fault: Fault) -> bool {
     let is_durable = run.plan.servers.iter().all(|it| it.persistence == Persistence::Always);
     match fault {
         Fault::EmptyStart | Fault::OldFiles => true,
-        Fault::Terminate | Fault::Kill | Fault::PowerCut => !is_durable,
+        Fault::Terminate | Fault::Kill | Fault::PowerCut | Fault::Damage => !is_durable,
         _ => false,
     }
 }
@@ -261,6 +341,16 @@ impl Blow {
             Fault::EmptyStart => self.restart(Files::Gone, || world.signal(node, SIGKILL)),
             Fault::OldFiles => {
                 self.restart(Files::Old(self.old.clone()), || world.signal(node, SIGKILL));
+            }
+            Fault::Damage => {
+                let files = if node == self.victims[0] { Files::Damaged } else { Files::Own };
+                self.restart(files, || world.signal(node, SIGKILL));
+            }
+            Fault::StaleDns | Fault::NoDns => {
+                let dns = if fault == Fault::NoDns { Dns::Down } else { Dns::Stale };
+                world.simulation.set_dns(host(node), dns);
+                self.endure(Cause::CutOff);
+                world.simulation.set_dns(host(node), Dns::Current);
             }
             Fault::Pause => {
                 let process = world.process(node);

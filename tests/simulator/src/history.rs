@@ -122,6 +122,8 @@ pub(crate) enum Cause {
     SlowDisk,
     FailingDisk,
     WrongClock,
+    /// Clients have taken all of the node's connections.
+    Flooded,
     /// An operator replaces a primary without its help.
     Forced,
     /// An operator changes roles, slots or links in an orderly way.
@@ -174,6 +176,10 @@ pub(crate) struct History {
     pub(crate) slots: BTreeMap<Duration, Vec<Option<Arc<Slots>>>>,
     pub(crate) journals: Journals,
     pub(crate) reads: Vec<Read>,
+    /// Each time that a node has closed the connection of a client.
+    pub(crate) disconnections: Vec<(NodeId, Duration)>,
+    /// Each time that a file of a node was damaged.
+    pub(crate) damages: Vec<(NodeId, Duration)>,
     /// The time at which the operator has first given up a synchronous group.
     pub(crate) group_reset: Option<Duration>,
     /// The rules that were seen to break during the run. The checks find the others afterwards.
@@ -200,6 +206,11 @@ impl History {
 
     pub(crate) fn suffers(&self, node: NodeId, causes: &[Cause], span: Range<Duration>) -> bool {
         self.troubles_in(span).any(|it| it.node == node && causes.contains(&it.cause))
+    }
+
+    /// Whether a file of a node was damaged by `time`.
+    pub(crate) fn is_damaged(&self, node: NodeId, time: Duration) -> bool {
+        self.damages.iter().any(|(damaged, since)| *damaged == node && *since <= time)
     }
 
     /// Whether one block has held the packets from one node to another during all of `span`.

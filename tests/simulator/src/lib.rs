@@ -3,6 +3,7 @@
 //! - `world`: the machines, and what can be done to them; `client`: a connection to one;
 //! - [`run`]: one seed. Its [`plan`] gives the topology, the settings and the kinds of faults. Then an
 //!   `operator` puts the servers together, a `workload` uses them, and `faults` strike;
+//! - `kubernetes`, `heavy_load`: the further settings, faults and clients of `--kubernetes`;
 //! - `history`, `journals`: all that has happened; `checks`: the rules that it must obey;
 //! - [`planted`]: known faults, which the checks must find;
 //! - [`report`]: a failed history in short, and the rare paths that a run has reached.
@@ -13,8 +14,10 @@ mod checks;
 mod client;
 mod dice;
 mod faults;
+mod heavy_load;
 mod history;
 mod journals;
+mod kubernetes;
 mod operator;
 pub mod plan;
 pub mod planted;

@@ -29,6 +29,7 @@ struct Options {
     minutes: Option<f64>,
     topology: Option<String>,
     only_groups: bool,
+    on_kubernetes: bool,
     runs_twice: bool,
     keeps_going: bool,
     planted: Option<&'static str>,
@@ -47,6 +48,7 @@ fn parse() -> Result<Options> {
             Long("minutes") => options.minutes = Some(parser.value()?.parse()?),
             Long("topology") => options.topology = Some(parser.value()?.string()?),
             Long("sync") => options.only_groups = true,
+            Long("kubernetes") => options.on_kubernetes = true,
             Long("twice") => options.runs_twice = true,
             Long("keep-going") => options.keeps_going = true,
             Long("plant") => options.planted = Some(parser.value()?.string()?.leak()),
@@ -72,7 +74,9 @@ impl Options {
             planted.iter().any(|(name, it, ..)| *name == fault && *it == Topology::of(seed))
         };
         let needs_divergence = self.planted.is_some_and(|fault| NEED_DIVERGENCE.contains(&fault));
+        let has_electors = Topology::of(seed) >= Topology::Sentinel;
         self.planted.is_none_or(has_fault)
+            && (has_electors || !self.on_kubernetes)
             && (!needs_divergence || may_diverge(seed))
             && (is_synchronous(seed) || !self.only_groups)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
@@ -83,7 +87,7 @@ fn main() -> Result<ExitCode> {
     let options = parse()?;
     let has_passed = match options.seed {
         Some(seed) => {
-            let report = run::run(seed, options.planted, options.detail);
+            let report = run::run(seed, options.on_kubernetes, options.planted, options.detail);
             print!("{report}");
             report.failure.is_none()
         }
@@ -104,6 +108,7 @@ fn run_child(seed: u64, options: &Options) -> Result<Report> {
     // This name stays valid if a build replaces the program.
     let mut command = Command::new("/proc/self/exe");
     command.arg(format!("--seed={seed}")).args(options.planted.map(|it| format!("--plant={it}")));
+    command.args(options.on_kubernetes.then_some("--kubernetes"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut output = child.stdout.take().context("the child has no output")?;
     let (sender, receiver) = mpsc::channel();
@@ -175,8 +180,9 @@ fn run_many(options: &Options) -> Result<bool> {
             continue;
         }
         let planted = options.planted.map(|it| format!(" --plant {it}")).unwrap_or_default();
+        let world = if options.on_kubernetes { " --kubernetes" } else { "" };
         println!("\n{}seed {seed}: {failure}", report.story);
-        println!("See all of it with: cargo xtask simulate --seed {seed}{planted} --full");
+        println!("See all of it with: cargo xtask simulate --seed {seed}{world}{planted} --full");
         break;
     }
     for worker in workers {

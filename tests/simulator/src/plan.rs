@@ -10,8 +10,9 @@ use ochre_os::simulation::Settings;
 
 use crate::dice::Dice;
 use crate::faults::Fault;
+use crate::kubernetes::Kubernetes;
 use crate::operator::Order;
-use crate::world::{NodeId, PORT, host};
+use crate::world::{NodeId, PORT, host, name};
 use crate::{millis, seconds};
 
 /// The password of the default user.
@@ -95,6 +96,8 @@ pub(crate) struct Plan {
     pub(crate) shards: usize,
     /// The `min-sync-replicas` of all servers.
     pub(crate) sync_replicas: usize,
+    pub(crate) sync_timeout: Duration,
+    pub(crate) kubernetes: Option<Kubernetes>,
     /// The silence after which a node counts as failed.
     pub(crate) node_timeout: Duration,
     /// The `failover-timeout` of the sentinels.
@@ -155,6 +158,8 @@ impl Plan {
         let mut plan = Self {
             topology,
             sync_replicas,
+            sync_timeout: Duration::ZERO,
+            kubernetes: None,
             system: Settings {
                 seed,
                 preempts_every: dice.pick(&[30, 300, 300, 3000]),
@@ -209,7 +214,8 @@ impl Plan {
     /// Adapts the plan to synchronous replication.
     fn form_groups(&mut self, dice: &mut Dice) {
         self.directives.push(format!("min-sync-replicas {}", self.sync_replicas));
-        self.directives.push(format!("sync-timeout {}", dice.pick(&[500, 1200, 5000])));
+        self.sync_timeout = millis(dice.pick(&[500, 1200, 5000]));
+        self.directives.push(format!("sync-timeout {}", self.sync_timeout.as_millis()));
         // Only such servers keep their majority through any crash.
         let syncs_always = dice.one_in(2);
         for server in &mut self.servers {
@@ -243,6 +249,11 @@ impl Plan {
 
     pub(crate) fn server_nodes(&self) -> Range<NodeId> {
         0..self.servers.len()
+    }
+
+    /// The name or address by which the operator refers to a node.
+    pub(crate) fn contact(&self, node: NodeId) -> String {
+        if self.kubernetes.is_some() { name(node) } else { host(node).to_string() }
     }
 
     /// The configuration file of a server.
@@ -291,7 +302,7 @@ impl Plan {
              sentinel auth-pass {SERVICE} {PASSWORD}\n\
              sentinel down-after-milliseconds {SERVICE} {}\n\
              sentinel failover-timeout {SERVICE} {}",
-            host(0),
+            self.contact(0),
             self.node_timeout.as_millis(),
             self.failover_timeout.as_millis(),
         )

@@ -156,6 +156,9 @@ fn outline(plan: &Plan) -> String {
         text += if server.is_protected { "" } else { " (unprotected)" };
         text += if server.is_misconfigured { " (one database)" } else { "" };
     }
+    if let Some(kubernetes) = plan.kubernetes {
+        text += &format!(". {kubernetes:?}");
+    }
     if !plan.sentinels.is_empty() {
         text += &format!(". Sentinels: {:?}", Vec::from_iter(plan.sentinels.clone()));
     }

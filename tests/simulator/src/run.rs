@@ -3,10 +3,12 @@
 //! ```text
 //! the operator puts the servers together
 //! clients work, faults strike, the operator gives orders      for the plan's length
+//! with `--kubernetes`: a quorum must serve without the others
 //! the faults end; all nodes must agree and serve              within RECOVERY
 //! the checks read the history
 //! ```
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,11 +19,11 @@ use ochre_os::thread::{self, JoinHandle};
 use crate::client::Client;
 use crate::dice::Dice;
 use crate::faults::{self, Restart};
-use crate::history::{Line, Role};
+use crate::history::{LifeId, Line, Role};
 use crate::plan::{PASSWORD, Plan};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
-use crate::{checks, millis, operator, seconds, workload};
+use crate::{checks, heavy_load, kubernetes, millis, operator, seconds, workload};
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
 const RECOVERY: Duration = seconds(90);
@@ -37,21 +39,35 @@ pub(crate) struct Run {
     pub(crate) restarts: Mutex<Vec<Restart>>,
     /// Whether the clients should keep sending commands.
     pub(crate) is_busy: AtomicBool,
+    /// Whether a flood should keep its connections.
+    pub(crate) is_flooded: AtomicBool,
+    /// The connections of a flood to each node, with the process that has accepted them.
+    pub(crate) pools: Mutex<Vec<Vec<(LifeId, Client)>>>,
 }
 
 /// Runs a seed, with a planted fault if one is named. A process can do that only once.
-pub fn run(seed: u64, planted: Option<&'static str>, detail: Detail) -> Report {
+pub fn run(
+    seed: u64,
+    on_kubernetes: bool,
+    planted: Option<&'static str>,
+    detail: Detail,
+) -> Report {
     if let Some(bug) = planted {
         ochre_base::plant::enable(bug);
     }
 
     let mut dice = Dice::new(seed);
     let mut plan = Plan::new(seed, &mut dice);
+    if on_kubernetes {
+        kubernetes::adapt(&mut plan, &mut dice);
+    }
     plan.system.is_traced = detail == Detail::Trace;
     let world = World::begin(plan.system.clone());
     let restarts = Mutex::new(vec![Restart::default(); plan.nodes().len()]);
-    let run = Box::leak(Box::new(Run { world, plan, restarts, is_busy: true.into() }));
-    let run: &'static Run = run;
+    let pools = Mutex::new(plan.nodes().map(|_| Vec::new()).collect());
+    let run = Run { world, plan, restarts, is_busy: true.into(), is_flooded: true.into(), pools };
+    let run: &'static Run = Box::leak(Box::new(run));
+
     if let Err(error) = run.play(&mut dice) {
         world.note_violation("recovery", format!("{error:#}"));
     }
@@ -82,17 +98,22 @@ impl Run {
                 self.world.simulation.set_distance(from, to, dice.time(self.plan.distance));
             }
         }
+        if let Some(kubernetes) = self.plan.kubernetes {
+            kubernetes::build_network(self, kubernetes, dice);
+        }
+
         for node in self.plan.server_nodes() {
-            self.world.add(&self.plan.server_file(node));
+            self.add(node, &self.plan.server_file(node), dice);
         }
         let assembled = operator::assemble(self, dice);
-        for _ in self.plan.sentinels.clone() {
-            self.world.add(&self.plan.sentinel_file());
+        for node in self.plan.sentinels.clone() {
+            self.add(node, &self.plan.sentinel_file(), dice);
         }
         assembled.context("the servers cannot be put together")?;
         self.retry(millis(500), || checks::agreement::check_roles(self))
             .context("before any fault")?;
 
+        let heavy_clients = self.start_heavy_load(dice);
         spawn(|| faults::supervise(self));
         let clients = [(); CLIENTS].map(|()| self.spawn(dice, workload::work));
         thread::sleep(millis(500));
@@ -100,6 +121,12 @@ impl Run {
         join([self.spawn(dice, faults::strike), self.spawn(dice, operator::give_orders)]);
 
         operator::correct_configuration(self);
+        if let Some(kubernetes) = self.plan.kubernetes.filter(|_| self.plan.sync_replicas > 0) {
+            checks::liveness::check(self, kubernetes, dice).context("before the lasting faults")?;
+        }
+        self.is_flooded.store(false, Ordering::Relaxed);
+        join(heavy_clients);
+
         self.world.note("the faults have ended".to_owned());
         let recover = || {
             operator::repair(self)?;
@@ -116,6 +143,40 @@ impl Run {
             thread::sleep(millis(300).max(5 * self.plan.distance));
             checks::agreement::check_data(self)
         })
+    }
+
+    /// Adds the machine of a node.
+    fn add(&self, node: NodeId, file: &str, dice: &mut Dice) {
+        let more = self.plan.kubernetes.map(|_| kubernetes::directives(&self.plan, node, dice));
+        self.world.add(&more.map_or_else(|| file.to_owned(), |more| format!("{file}\n{more}")));
+    }
+
+    fn start_heavy_load(&'static self, dice: &mut Dice) -> Vec<JoinHandle> {
+        let mut clients = Vec::new();
+        let Some(kubernetes) = self.plan.kubernetes else { return clients };
+
+        if kubernetes.has_generator {
+            let rows = heavy_load::generator_rows(self);
+            let mut dice = dice.split();
+            clients.push(spawn(move || heavy_load::generate(self, &rows, &mut dice)));
+        }
+        if kubernetes.has_loader {
+            clients.push(self.spawn(dice, heavy_load::load));
+        }
+        for node in self.plan.server_nodes().filter(|_| kubernetes.has_flood) {
+            clients.push(spawn(move || heavy_load::flood(self, node)));
+        }
+        clients
+    }
+
+    /// Connects to a node, or takes a connection of its flood.
+    pub(crate) fn connect(&self, node: NodeId, timeout: Duration) -> io::Result<Client> {
+        while let Some((life, mut client)) = self.pools.lock()[node].pop() {
+            if life == self.world.life(node) && !client.is_closed() {
+                return Ok(client);
+            }
+        }
+        Client::connect(node, timeout)
     }
 
     fn spawn(&'static self, dice: &mut Dice, work: fn(&'static Self, &mut Dice)) -> JoinHandle {
@@ -142,7 +203,7 @@ impl Run {
 
     /// Runs commands on a new connection, and returns the last reply.
     pub(crate) fn ask(&self, node: NodeId, lines: &str) -> Result<String> {
-        let call = || Client::connect(node, TIMEOUT)?.call(&format!("AUTH {PASSWORD}\n{lines}"));
+        let call = || self.connect(node, TIMEOUT)?.call(&format!("AUTH {PASSWORD}\n{lines}"));
         call().with_context(|| format!("node {node}, {}", lines.replace('\n', "; ")))
     }
 

@@ -108,9 +108,14 @@ impl User {
         if let Some(connection) = self.connections.remove(&node) {
             return Ok(connection);
         }
-        let mut client = Client::connect(node, TIMEOUT)?;
+        let mut client = self.run.connect(node, TIMEOUT)?;
         let life = self.run.world.life(node);
         client.pipeline(&format!("AUTH {PASSWORD}"))?;
+        if self.run.plan.sync_replicas > 0 {
+            // Replicas then redirect reads. Only those of primaries must be linearizable.
+            let replies = client.pipeline("CLIENT CAPA redirect")?;
+            refusal(&replies).map_or(Ok(()), |error| Err(io::Error::other(error)))?;
+        }
         Ok(Connection { client, life })
     }
 
@@ -132,6 +137,7 @@ impl User {
                 self.connections.insert(node, connection);
                 Ok(refusal)
             });
+            let outcome = outcome.inspect_err(|error| run.world.note_client_error(node, error));
             let Some(error) = outcome.unwrap_or_else(|error| Some(error.to_string())) else {
                 return true;
             };
@@ -206,11 +212,7 @@ impl Visit<'_> {
     fn read(&mut self) -> io::Result<Refusal> {
         let world = self.run.world;
         let began = world.now();
-        // Only primaries take GETEX, and only their reads must be linearizable.
-        let is_for_primary = self.run.plan.sync_replicas > 0;
-        let command =
-            if is_for_primary { "GETEX @" } else { &format!("GETRANGE @ -{ENTRY_BYTES} -1") };
-        let replies = self.send(command)?;
+        let replies = self.send(&format!("GETRANGE @ -{ENTRY_BYTES} -1"))?;
         world.observe(self.node);
         if let Some(reply) = replies.last().filter(|reply| reply.error().is_none()) {
             let value = reply.bytes().unwrap_or_default();

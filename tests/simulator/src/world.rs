@@ -46,18 +46,31 @@ const SYNC_TIME: Duration = Duration::from_micros(700);
 /// The number of a machine, from 0 on.
 pub(crate) type NodeId = usize;
 
-/// The address of a node. Its last part is the node's number.
+/// The first address of a node, which also names its machine. Its last part is the node's number.
 pub(crate) fn host(node: NodeId) -> IpAddr {
     Ipv4Addr::new(10, 0, 1, node as u8).into()
 }
 
-/// The node with an address such as `10.0.1.2` or `10.0.1.2:6379`.
-pub(crate) fn node_at(address: &str) -> Option<NodeId> {
-    address.strip_prefix("10.0.1.")?.split(':').next()?.parse().ok()
+/// The host name of a node. It resolves only with `--kubernetes`.
+pub(crate) fn name(node: NodeId) -> String {
+    format!("node-{node}")
 }
 
+/// The node that now has an address such as `10.0.1.2`, `10.0.1.2:6379` or `node-2`.
+pub(crate) fn node_at(address: &str) -> Option<NodeId> {
+    let address = address.split(':').next()?;
+    if let Some(number) = address.strip_prefix("node-") {
+        return number.parse().ok();
+    }
+
+    let host = Simulation::current()?.host_at(address.parse().ok()?)?;
+    host.to_string().strip_prefix("10.0.1.")?.parse().ok()
+}
+
+/// The present address of a node.
 pub(crate) fn address(node: NodeId) -> SocketAddr {
-    (host(node), PORT).into()
+    let simulation = Simulation::current().expect("the simulation has begun");
+    (simulation.address_of(host(node)), PORT).into()
 }
 
 /// The condition of a disk.
@@ -205,6 +218,11 @@ impl World {
                 image.put(path, bytes);
             }
         }
+        self.replace_disk(node, image);
+    }
+
+    /// Replaces all files of a node that is down.
+    pub(crate) fn replace_disk(&self, node: NodeId, image: Image) {
         let node = &mut self.nodes.lock()[node];
         node.disk = TestDisk::new(image);
         self.history().lives[node.life].lost_files = true;
@@ -252,6 +270,13 @@ impl World {
     pub(crate) fn note_trouble(&self, node: NodeId, cause: Cause, length: Duration) {
         let span = self.now()..self.now() + length;
         self.history().troubles.push(Trouble { node, cause, span });
+    }
+
+    /// Records the error of a client's connection, unless it is the client's own timeout.
+    pub(crate) fn note_client_error(&self, node: NodeId, error: &io::Error) {
+        if !matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
+            self.history().disconnections.push((node, self.now()));
+        }
     }
 
     pub(crate) fn note_violation(&self, rule: &'static str, text: String) {

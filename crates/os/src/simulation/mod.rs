@@ -6,7 +6,7 @@
 //!
 //! - `agenda`: the clock, the seed, and what is due when;
 //! - `scheduler`: threads and their turns;
-//! - `processes`: processes, signals and hosts;
+//! - `processes`: processes and signals; `hosts`: addresses and names;
 //! - `network`, `sockets`: TCP between the hosts, and the calls on it.
 //!
 //! **Invariants.** Only the running thread uses the `Kernel`. No choice depends on a memory address,
@@ -17,6 +17,7 @@
 //! crate. A race between two atomic operations is therefore not found.
 
 mod agenda;
+mod hosts;
 mod network;
 mod processes;
 mod scheduler;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::agenda::Agenda;
+pub use self::hosts::Dns;
 pub(crate) use self::network::Endpoint;
 use self::network::Network;
 use self::processes::Processes;

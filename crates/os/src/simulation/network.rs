@@ -15,6 +15,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 use super::agenda::Task;
+use super::hosts::Hosts;
 use super::{Kernel, ProcessId, Queue, Simulation};
 use crate::poll::{Event, Token};
 
@@ -89,8 +90,15 @@ struct Poller {
     woken: Option<Token>,
 }
 
+/// The bottleneck of a route. All its connections share one queue.
+struct Bottleneck {
+    bytes_per_s: u32,
+    busy_until: Duration,
+}
+
 #[derive(Default)]
 pub(crate) struct Network {
+    pub(super) hosts: Hosts,
     pub(crate) endpoints: Vec<Endpoint>,
     pollers: Vec<Poller>,
     pub(super) listeners: BTreeMap<SocketAddr, EndpointId>,
@@ -98,6 +106,7 @@ pub(crate) struct Network {
     blocked: BTreeMap<(IpAddr, IpAddr), usize>,
     /// The time that packets take beyond the usual latency, by source and destination host.
     distances: BTreeMap<(IpAddr, IpAddr), Duration>,
+    bottlenecks: BTreeMap<(IpAddr, IpAddr), Bottleneck>,
     pub(super) without_power: BTreeSet<IpAddr>,
 }
 
@@ -127,12 +136,36 @@ impl Network {
 
     pub(super) fn cut_power(&mut self, host: IpAddr) {
         self.without_power.insert(host);
-        for endpoint in self.endpoints.iter_mut().filter(|it| it.local.ip() == host) {
+        self.drop_packets_of(host);
+    }
+
+    pub(super) fn drop_packets_of(&mut self, host: IpAddr) {
+        let address = self.hosts.address_of(host);
+        for endpoint in self.endpoints.iter_mut().filter(|it| it.local.ip() == address) {
             endpoint.sent.clear();
         }
     }
 
-    fn reaches(&self, from: IpAddr, to: IpAddr) -> bool {
+    /// The source and destination host of an endpoint's packets; `None` if an address has no host.
+    fn route(&self, id: EndpointId) -> Option<(IpAddr, IpAddr)> {
+        let Endpoint { local, remote, .. } = self.endpoints[id];
+        self.hosts.host_at(local.ip()).zip(self.hosts.host_at(remote.ip()))
+    }
+
+    /// Queues a packet on its route. Returns the time that the route adds to the latency.
+    fn enqueue(&mut self, from: EndpointId, packet: &Packet, now: Duration) -> Duration {
+        let Some(route) = self.route(from) else { return Duration::ZERO };
+        let distance = self.distances.get(&route).copied().unwrap_or_default();
+        let Some(bottleneck) = self.bottlenecks.get_mut(&route) else { return distance };
+
+        let bytes = if let Packet::Data(bytes) = packet { bytes.len() } else { 0 };
+        let sending = Duration::from_secs(bytes as u64) / bottleneck.bytes_per_s;
+        bottleneck.busy_until = bottleneck.busy_until.max(now) + sending;
+        distance + bottleneck.busy_until.saturating_sub(now)
+    }
+
+    fn reaches_peer(&self, id: EndpointId) -> bool {
+        let Some((from, to)) = self.route(id) else { return false };
         let is_blocked = self.blocked.get(&(from, to)).is_some_and(|reasons| *reasons > 0);
         !is_blocked && !self.without_power.contains(&to)
     }
@@ -193,9 +226,7 @@ impl Kernel {
         let latency = self.settings.latency;
         // Now and then a packet is far slower than the others.
         let spread = if self.agenda.random(200) == 0 { 20 * latency } else { latency };
-        let sender = &self.network.endpoints[from];
-        let route = (sender.local.ip(), sender.remote.ip());
-        let distance = self.network.distances.get(&route).copied().unwrap_or_default();
+        let distance = self.network.enqueue(from, &packet, self.agenda.now);
         let delay = distance + latency / 2 + self.agenda.random_time(spread);
         let sent = &mut self.network.endpoints[from].sent;
         sent.push_back((self.agenda.now + delay, packet));
@@ -213,7 +244,7 @@ impl Kernel {
             return;
         }
         let is_stalled = self.agenda.now < sender.stalled_until;
-        if is_stalled || !self.network.reaches(sender.local.ip(), sender.remote.ip()) {
+        if is_stalled || !self.network.reaches_peer(from) {
             let delay = self.agenda.random_time(RETRANSMISSION);
             self.agenda.plan(delay, Task::Deliver(from));
             return;
@@ -270,6 +301,12 @@ impl Simulation {
         self.kernel().network.distances.insert((from, to), distance);
     }
 
+    /// Limits the bandwidth from one host to another.
+    pub fn set_bandwidth(self, from: IpAddr, to: IpAddr, bytes_per_s: u32) {
+        let bottleneck = Bottleneck { bytes_per_s, busy_until: Duration::ZERO };
+        self.kernel().network.bottlenecks.insert((from, to), bottleneck);
+    }
+
     /// Blocks packets from one host to another. Each call needs one [`Simulation::unblock`].
     pub fn block(self, from: IpAddr, to: IpAddr) {
         *self.kernel().network.blocked.entry((from, to)).or_default() += 1;
@@ -279,7 +316,8 @@ impl Simulation {
     /// paths fails. Its other connections and new ones overtake them.
     pub fn stall_connections(self, host: IpAddr, length: Duration) {
         let Kernel { network, agenda, .. } = &mut *self.kernel();
-        for endpoint in network.endpoints.iter_mut().filter(|it| it.local.ip() == host) {
+        let address = network.hosts.address_of(host);
+        for endpoint in network.endpoints.iter_mut().filter(|it| it.local.ip() == address) {
             if agenda.random(2) == 0 {
                 endpoint.stalled_until = agenda.now + length;
             }

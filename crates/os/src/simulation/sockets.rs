@@ -1,7 +1,7 @@
 //! The system calls on simulated sockets, with the errors that Linux gives.
 
 use std::io::{self, IoSlice, Read};
-use std::net::{Shutdown, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -19,9 +19,14 @@ impl Network {
 }
 
 impl Kernel {
+    fn own_address(&mut self) -> IpAddr {
+        let host = self.process().host;
+        self.network.hosts.address_of(host)
+    }
+
     /// Listens on the one address that the caller's host has.
     pub(crate) fn listen(&mut self, wanted: SocketAddr) -> io::Result<EndpointId> {
-        let address = SocketAddr::new(self.process().host, wanted.port());
+        let address = SocketAddr::new(self.own_address(), wanted.port());
         if wanted != address && !(wanted.is_ipv4() && wanted.ip().is_unspecified()) {
             return Err(Errno::ADDRNOTAVAIL.into());
         }
@@ -35,7 +40,7 @@ impl Kernel {
 
     pub(crate) fn connect(&mut self, remote: SocketAddr) -> EndpointId {
         let port = EPHEMERAL_PORTS + self.network.endpoints.len() % EPHEMERAL_PORTS;
-        let local = SocketAddr::new(self.process().host, port as u16);
+        let local = SocketAddr::new(self.own_address(), port as u16);
         let id = self.add_endpoint(self.process_id(), local, remote);
         self.transmit(id, Packet::Connect);
         id

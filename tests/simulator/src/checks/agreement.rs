@@ -45,7 +45,7 @@ pub(crate) fn check_topology(run: &Run) -> Result<()> {
     for sentinel in run.plan.sentinels.clone() {
         let facts = run.ask(sentinel, &format!("SENTINEL MASTER {SERVICE}"))?;
         let expected = [
-            format!(" ip {} ", crate::world::host(primary)),
+            format!(" ip {} ", run.plan.contact(primary)),
             " flags master ".to_owned(),
             format!(" num-slaves {} ", followed.len() - 1),
             format!(" num-other-sentinels {} ", run.plan.sentinels.len() - 1),

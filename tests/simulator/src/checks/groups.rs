@@ -28,6 +28,7 @@ struct Call {
 
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     let end = history.group_reset.unwrap_or(NEVER).min(total_loss(plan, history));
+    let end = end.min(loss_by_damage(plan, history));
     if end < NEVER {
         verdict.losses.insert("a majority of a group has lost its data");
     } else if has_blackout(plan, history) {
@@ -69,6 +70,31 @@ fn total_loss(plan: &Plan, history: &History) -> Duration {
         }
     }
     NEVER
+}
+
+/// The time from which a damaged file may cost writes: no sound copy is left, or none has answered an
+/// election in time.
+fn loss_by_damage(plan: &Plan, history: &History) -> Duration {
+    let mut end = NEVER;
+    for &(damaged, since) in &history.damages {
+        let mut unsound = BTreeSet::new();
+        let lives = history.lives.iter().filter(|life| life.node < plan.servers.len());
+        for life in lives.filter(|life| life.node % plan.shards == damaged % plan.shards) {
+            let waits = life.events(is!(Trace::UncleanWaitExpired)).map(|event| event.time);
+            end = waits.filter(|time| *time >= since).fold(end, Duration::min);
+
+            let Some(earlier) = history.life_before(life) else { continue };
+            let has_new_id =
+                life.emits(is!(Trace::GroupNodeStarted { keeps_id: false, .. }), life.span.clone());
+            if earlier.lost_files || has_new_id {
+                unsound.insert(life.node);
+            }
+            if unsound.len() > plan.sync_replicas {
+                end = end.min(life.span.start.max(since));
+            }
+        }
+    }
+    end
 }
 
 /// The answered calls on a journal before `end`.
@@ -166,7 +192,9 @@ fn check_ids(plan: &Plan, history: &History, end: Duration, verdict: &mut Verdic
         else {
             continue;
         };
-        if history.suffers(node, &[Cause::FailingDisk], Duration::ZERO..event.time) {
+        if history.suffers(node, &[Cause::FailingDisk], Duration::ZERO..event.time)
+            || history.is_damaged(node, event.time)
+        {
             continue;
         }
         let is_needless = match history.life_before(life) {

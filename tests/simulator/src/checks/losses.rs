@@ -101,6 +101,6 @@ fn row_of_promotion(history: &History, life: &Life, time: Duration) -> Option<&'
         Cause::Stopped | Cause::CutOff | Cause::SlowDisk => {
             Some("the primary is cut off, and a replica takes over")
         }
-        Cause::WrongClock | Cause::Operator => None,
+        Cause::WrongClock | Cause::Operator | Cause::Flooded => None,
     })
 }

@@ -5,11 +5,13 @@ mod durability;
 mod elections;
 mod failovers;
 mod groups;
+pub(crate) mod liveness;
 mod losses;
 mod processes;
 mod protection;
 mod replies;
 pub(crate) mod reports;
+mod service;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,9 +47,17 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Verdict {
     elections::check(plan, history, &mut verdict);
     if plan.sync_replicas > 0 {
         groups::check(plan, history, &mut verdict);
+        if let Some(kubernetes) = plan.kubernetes {
+            service::check(plan, kubernetes, history, &mut verdict);
+        }
         return verdict;
     }
+
     losses::check(history, &mut verdict);
+    // The other rules know a node by its address, and assume fast links.
+    if plan.kubernetes.is_some() {
+        return verdict;
+    }
     protection::check(plan, history, &mut verdict);
     failovers::check(plan, history, &mut verdict);
     verdict

@@ -12,7 +12,8 @@ use crate::seconds;
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for life in &history.lives {
         let node = life.node;
-        let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone());
+        let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone())
+            || history.is_damaged(node, life.span.start);
         // A server that was promoted without a database refuses its AOF until that is rewritten.
         let refuses_aof = plan.servers.get(node).is_some_and(|server| server.is_misconfigured)
             && life.events(is!(Trace::AofNeedsDatabase)).next().is_some();

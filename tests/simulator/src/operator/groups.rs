@@ -11,7 +11,7 @@ use crate::run::Run;
 use crate::seconds;
 
 /// The section `replication` of INFO, for each node of a shard.
-fn reports(run: &Run, shard: usize) -> Result<Vec<String>> {
+pub(crate) fn reports(run: &Run, shard: usize) -> Result<Vec<String>> {
     let nodes = run.plan.server_nodes().filter(|node| node % run.plan.shards == shard);
     nodes.map(|node| run.ask(node, "INFO replication")).collect()
 }
@@ -32,10 +32,22 @@ pub(crate) fn check_whole(run: &Run) -> Result<()> {
     Ok(())
 }
 
+fn number(info: &str, name: &str) -> Option<u64> {
+    field(info, name)?.parse().ok()
+}
+
+fn in_group(reports: &[String]) -> impl Iterator<Item = &str> {
+    reports.iter().map(String::as_str).filter(|info| field(info, "sync_group") != Some(""))
+}
+
+/// The report of the node with the highest position.
+pub(crate) fn newest(reports: &[String]) -> Option<&str> {
+    in_group(reports).max_by_key(|it| [number(it, "sync_term"), number(it, "sync_offset")])
+}
+
 /// Whether a shard can never serve again: most members of its newest membership have lost their IDs, or
 /// its nodes belong to two groups.
-fn has_lost_majority(reports: &[String]) -> Result<bool> {
-    let number = |info, name| field(info, name).and_then(|text| text.parse::<u64>().ok());
+pub(crate) fn has_lost_majority(reports: &[String]) -> Result<bool> {
     let mut ids = Vec::new();
     for info in reports {
         let is_loading =
@@ -43,11 +55,10 @@ fn has_lost_majority(reports: &[String]) -> Result<bool> {
         ensure!(!is_loading, "a node is synchronizing");
         ids.push(field(info, "sync_id").context("a node is loading")?);
     }
-    let in_group = || reports.iter().filter(|info| field(info, "sync_group") != Some(""));
-    let newest = in_group().max_by_key(|it| [number(it, "sync_term"), number(it, "sync_offset")]);
-    let Some(newest) = newest else { return Ok(false) };
+    let Some(newest) = newest(reports) else { return Ok(false) };
     let alive = ids.iter().filter(|id| newest.contains(&format!("id={id}"))).count();
-    let is_split = in_group().any(|info| field(info, "sync_group") != field(newest, "sync_group"));
+    let is_split =
+        in_group(reports).any(|info| field(info, "sync_group") != field(newest, "sync_group"));
     Ok(is_split || Some(2 * alive as u64) <= number(newest, "sync_members"))
 }
 

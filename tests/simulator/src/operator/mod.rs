@@ -14,7 +14,7 @@ use crate::dice::Dice;
 use crate::history::{Cause, Role};
 use crate::plan::{SERVICE, Topology};
 use crate::run::Run;
-use crate::world::{NodeId, PORT, host, node_at};
+use crate::world::{NodeId, PORT, node_at};
 use crate::{millis, seconds};
 
 /// The time for which an operator action may still have effects.
@@ -65,7 +65,7 @@ fn tell(run: &Run, node: NodeId, lines: &str) -> Result<()> {
 }
 
 fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> {
-    tell(run, replica, &format!("REPLICAOF {} {PORT}\nCONFIG REWRITE", host(primary)))
+    tell(run, replica, &format!("REPLICAOF {} {PORT}\nCONFIG REWRITE", run.plan.contact(primary)))
 }
 
 /// Connects the servers into their topology, at a random pace.
@@ -182,13 +182,18 @@ pub(crate) fn correct_configuration(run: &Run) {
     }
 }
 
-/// Lifts the operator's limits, and finishes the operator actions that have failed halfway.
-pub(crate) fn repair(run: &Run) -> Result<()> {
+pub(crate) fn lift_memory_limits(run: &Run) -> Result<()> {
     if run.plan.orders.contains(&Order::LimitMemory) {
         for node in run.plan.server_nodes() {
             run.ask(node, "CONFIG SET maxmemory 0")?;
         }
     }
+    Ok(())
+}
+
+/// Lifts the operator's limits, and finishes the operator actions that have failed halfway.
+pub(crate) fn repair(run: &Run) -> Result<()> {
+    lift_memory_limits(run)?;
     repair_topology(run)?;
     if run.plan.sync_replicas > 0 {
         groups::repair(run)?;

@@ -88,6 +88,10 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         cx.reply().status(line);
         return Ok(());
     }
+    if let Some(from) = from.filter(|from| lineage.passes(args[1], *from)) {
+        let bytes = || engine.log.end().saturating_sub(from);
+        trace::emit(|| Trace::BacklogMissed { host: cx.session.info.addr.clone(), bytes: bytes() });
+    }
     // The ID `?` asks for a full synchronization, so nothing was refused.
     if args[1] != b"?" {
         engine.replicas.refused.fetch_add(1, Ordering::Relaxed);

@@ -1,0 +1,105 @@
+//! A quorum is enough: each group serves in time while its other nodes have faults that do not end.
+//!
+//! The **core** is a quorum of each group's members with their IDs and data, and a majority of the
+//! electors. It has no fault, but it starts in whatever state the earlier faults have left.
+//!
+//! Source: TigerBeetle, "Simulation Testing For Liveness", 2023.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use ochre_base::trace::Trace;
+use ochre_os::thread;
+
+use crate::client::field;
+use crate::dice::Dice;
+use crate::heavy_load::BURST_BYTES;
+use crate::history::is;
+use crate::kubernetes::{BANDWIDTH_MIN, Kubernetes};
+use crate::operator::{self, groups};
+use crate::plan::Topology;
+use crate::run::Run;
+use crate::world::NodeId;
+use crate::{faults, millis, seconds, workload};
+
+/// The time that a core may take beyond the failure timeouts and the copying of data.
+const MARGIN: Duration = seconds(10);
+/// The time for which a sentinel elects nobody after a pause or a step of its clock.
+const TILT: Duration = seconds(30);
+
+/// Checks that writes resume without an operator. Does nothing if a group has lost its majority.
+pub(crate) fn check(run: &'static Run, kubernetes: Kubernetes, dice: &mut Dice) -> Result<()> {
+    run.retry(millis(100), || operator::lift_memory_limits(run))?;
+    let Some(outside) = run.retry(millis(100), || choose_outside(run, dice))? else {
+        return Ok(());
+    };
+
+    let bytes =
+        if kubernetes.has_loader || kubernetes.has_generator { BURST_BYTES } else { 200_000 };
+    let copying = seconds(bytes as u64) / BANDWIDTH_MIN;
+    let bound = run.plan.node_timeout + run.plan.sync_timeout + MARGIN + copying;
+    let began = run.world.now();
+
+    faults::with_lasting_faults(run, &outside, &mut dice.split(), || {
+        while let Err(error) = workload::write_everywhere(run, dice) {
+            if run.world.now() > began.max(end_of_tilt(run)) + bound {
+                let text = format!("without the nodes {outside:?} since {began:.3?}, {error}");
+                return run.world.note_violation("liveness", text);
+            }
+            thread::sleep(millis(300));
+        }
+    });
+    Ok(())
+}
+
+fn end_of_tilt(run: &Run) -> Duration {
+    let history = run.world.history();
+    let tilts = history.lives.iter().flat_map(|life| life.events(is!(Trace::Tilt)));
+    tilts.map(|event| event.time + TILT).max().unwrap_or_default()
+}
+
+/// The IDs of the members in a node's INFO.
+fn members(info: &str) -> Vec<&str> {
+    info.lines().filter_map(|line| line.split_once(":id=")?.1.split(',').next()).collect()
+}
+
+/// Chooses the nodes outside the core; `None` if no core exists.
+fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
+    let plan = &run.plan;
+    let mut outside = Vec::from_iter(dice.any(&Vec::from_iter(plan.sentinels.clone())));
+
+    // The primaries of a cluster are its electors. Only one of three may fail.
+    let spared_shard =
+        (plan.topology == Topology::Sentinel || plan.shards > 2).then(|| dice.below(plan.shards));
+
+    for shard in 0..plan.shards {
+        let reports = groups::reports(run, shard)?;
+        if groups::has_lost_majority(&reports)? {
+            return Ok(None);
+        }
+        let Some(newest) = groups::newest(&reports).map(members) else { return Ok(None) };
+
+        let is_sound = |info: &str| {
+            members(info) == newest
+                && field(info, "sync_term") != Some("0")
+                && field(info, "sync_id").is_some_and(|id| newest.contains(&id))
+        };
+        let mut sound = reports.iter().filter(|info| is_sound(info)).count();
+
+        let first = dice.below(reports.len());
+        for at in (first..reports.len()).chain(0..first) {
+            let is_elector =
+                field(&reports[at], "role") == Some("master") && spared_shard != Some(shard);
+            let left = sound - usize::from(is_sound(&reports[at]));
+            if left > plan.sync_replicas && !is_elector {
+                sound = left;
+                outside.push(shard + at * plan.shards);
+            }
+        }
+    }
+
+    // A move waits for its partner, which a new group cannot replace.
+    let history = run.world.history();
+    let created = history.lives.iter().flat_map(|life| life.events(is!(Trace::GroupCreated)));
+    Ok((created.count() == plan.shards).then_some(outside))
+}

@@ -1,0 +1,52 @@
+//! Load alone costs a group nothing: no client is disconnected, and no member synchronizes in full.
+
+use std::time::Duration;
+
+use ochre_base::trace::Trace;
+
+use super::Verdict;
+use crate::history::{Cause, History, before};
+use crate::kubernetes::Kubernetes;
+use crate::operator::Order;
+use crate::plan::Plan;
+use crate::seconds;
+use crate::world::node_at;
+
+/// The time after a fault in which it may still have effects.
+const AFTERMATH: Duration = seconds(45);
+
+pub(super) fn check(plan: &Plan, kubernetes: Kubernetes, history: &History, verdict: &mut Verdict) {
+    // With `always`, a member acknowledges nothing while it writes its first AOF.
+    if plan.orders.contains(&Order::SwitchAof) || history.group_reset.is_some() {
+        return;
+    }
+
+    for &(node, time) in &history.disconnections {
+        if history.troubles_in(before(time + seconds(1), AFTERMATH)).next().is_none() {
+            verdict.broken(
+                "disconnect",
+                time,
+                format!("node {node} drops a client without a fault"),
+            );
+        }
+    }
+
+    // No log is kept for a learner.
+    if plan.servers.len() > plan.shards * (2 * plan.sync_replicas + 1) {
+        return;
+    }
+    for life in &history.lives {
+        for event in &life.events {
+            let Trace::BacklogMissed { host, bytes } = &event.trace else { continue };
+            let Some(replica) = node_at(host) else { continue };
+
+            // A node that has moved cannot be told by its address, so any of its faults is an excuse.
+            let mut troubles = history.troubles.iter().filter(|it| it.cause != Cause::Operator);
+            let has_excuse = troubles.any(|it| [replica, life.node].contains(&it.node));
+            if *bytes < kubernetes.replica_limit / 2 && !has_excuse {
+                let text = format!("node {} lacks {bytes} bytes for node {replica}", life.node);
+                verdict.broken("full-sync", event.time, text);
+            }
+        }
+    }
+}
