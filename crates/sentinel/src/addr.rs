@@ -1,7 +1,7 @@
 //! Instance addresses: the configured host and its resolved IP address.
 //!
-//! Addresses are compared by port and by either IP or host name. [`Host`] resolves names on
-//! discovery and on each reconnect. An unresolved name has an empty IP address.
+//! An instance with a name is known by that name, because its IP address may pass to another one.
+//! [`Host`] resolves names on discovery and on each reconnect. An unresolved name has an empty IP address.
 
 use std::net::IpAddr;
 
@@ -49,10 +49,16 @@ impl Addr {
         Some(Self { host: host.to_owned(), ip, port })
     }
 
-    /// Whether both addresses have the same port, and the same IP or host name.
+    /// Whether the host is a name.
+    pub fn has_name(&self) -> bool {
+        self.host != self.ip
+    }
+
+    /// Whether both addresses have the same port and host. The IP counts only if one has no name.
     pub fn is_same(&self, other: &Self) -> bool {
+        let have_names = self.has_name() && other.has_name();
         self.port == other.port
-            && ((!self.ip.is_empty() && self.ip == other.ip) || self.host == other.host)
+            && if have_names { self.host == other.host } else { self.ip == other.ip }
     }
 
     /// The host name if names are announced, otherwise the IP.
@@ -62,8 +68,7 @@ impl Addr {
 
     /// The map key of a replica at this address.
     pub fn key(&self) -> String {
-        let ip = if self.ip.is_empty() { &self.host } else { &self.ip };
-        format!("{ip}:{}", self.port)
+        format!("{}:{}", self.host, self.port)
     }
 }
 

@@ -17,6 +17,7 @@ use ochre_base::trace::Trace;
 use crate::addr::Addr;
 use crate::election::{self, Urgency};
 use crate::hello::announce_switch;
+use crate::identity::{self, is_identified};
 use crate::link::{LinkId, Purpose};
 use crate::machine::Core;
 use crate::output::{Level, Output};
@@ -219,13 +220,8 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
         && core.now - primary.failover.step_at < core.timing.ping_period
         && primary.replicas.values().any(|replica| {
             let is_old = replica.node.info_at.is_none_or(|at| at < since);
-            is_healthy(core, replica) && (is_old || may_have_restarted(core, replica))
+            is_healthy(core, replica) && (is_old || !is_identified(core, &replica.node))
         })
-}
-
-/// Whether a replica's last INFO came over an earlier connection, and so perhaps from another process.
-fn may_have_restarted(core: &Core, replica: &Replica) -> bool {
-    replica.node.info_at < core.links.get(&replica.node.link).map(|link| link.opened_at)
 }
 
 /// Selects the replica to promote among healthy replicas with fresh data. Prefers the lowest
@@ -248,7 +244,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
 
     let has_enough = |one: &&Replica| {
         let Some(least) = least else { return true };
-        if may_have_restarted(core, one) {
+        if !is_identified(core, &one.node) {
             return false;
         }
         let is_primary = one.node.role == Role::Primary;
@@ -267,7 +263,9 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
         let run_id = &replica.node.run_id;
         let offset = std::cmp::Reverse(replica.offset);
         let rank = (replica.priority, offset, run_id.is_empty(), run_id.to_ascii_lowercase());
-        (!is_promoted(replica), rank)
+        // The primary may answer under the stale name of a replica.
+        let is_old_primary = !run_id.is_empty() && *run_id == primary.node.run_id;
+        (is_old_primary, !is_promoted(replica), rank)
     };
 
     let mut best = all().min_by_key(order);
@@ -330,6 +328,10 @@ pub(crate) fn send_replicaof(
     to: Option<&Addr>,
 ) -> bool {
     let Some(node) = primary.replicas.get(key).map(|replica| &replica.node) else { return false };
+    if !identity::may_reconfigure(core, primary, node, to) {
+        return false;
+    }
+
     if node.failover_since.is_some() {
         // A server refuses REPLICAOF during a FAILOVER.
         core.send(

@@ -149,6 +149,8 @@ fn apply_primary_info(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>,
     if facts.role != Some(Role::Primary) {
         return;
     }
+
+    crate::identity::merge(core, primary, &facts.replicas);
     for (host, port) in &facts.replicas {
         let Some(addr) = core.addr(host, *port) else { continue };
         if core.add_replica(primary, &addr) {

@@ -33,6 +33,7 @@ mod election;
 mod failover;
 mod health;
 mod hello;
+mod identity;
 mod info;
 pub mod link;
 pub mod machine;

@@ -58,6 +58,8 @@ pub struct Node {
     pub role_at: Millis,
     /// Time since which the server has reported a running FAILOVER command.
     pub failover_since: Option<Millis>,
+    /// Time of the last lookup of the instance's name.
+    pub(crate) resolved_at: Option<Millis>,
 }
 
 impl Node {
@@ -77,6 +79,7 @@ impl Node {
             role,
             role_at: now,
             failover_since: None,
+            resolved_at: None,
         }
     }
 
@@ -272,7 +275,7 @@ pub struct Primary {
     pub config_epoch: u64,
     /// Start of the current ODOWN state.
     pub odown_since: Option<Millis>,
-    /// Replicas, keyed by address.
+    /// Replicas, keyed by announced host and port.
     pub replicas: BTreeMap<String, Replica>,
     /// Other sentinels by run id.
     pub sentinels: BTreeMap<String, Peer>,

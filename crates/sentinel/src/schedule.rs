@@ -6,11 +6,11 @@ use ochre_base::clock::Millis;
 use ochre_resp::parse::Value;
 
 use crate::HELLO_CHANNEL;
-use crate::hello;
 use crate::link::{Kind, LinkId, Purpose, State, Target};
 use crate::machine::Core;
 use crate::output::{Level, Output};
 use crate::primary::{Node, Options, Primary};
+use crate::{hello, identity};
 
 /// A node's role relative to its primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +60,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn node(&self, core: &mut Core, node: &mut Node, part: Part, lags: bool) {
+        identity::follow_name(core, node);
         check_link(core, node.link, self.options.down_after);
         reopen(core, node.link);
         if let Some(id) = node.subscription {
@@ -173,12 +174,6 @@ fn reopen(core: &mut Core, id: LinkId) {
         return;
     }
     link.tried_at = Some(now);
-    if link.addr.host != link.addr.ip && core.globals.resolve_hostnames {
-        // The name may now resolve to another address.
-        if let Some(ip) = core.host.resolve(&link.addr.host) {
-            link.addr.ip = ip.to_string();
-        }
-    }
     if link.addr.ip.is_empty() {
         return;
     }

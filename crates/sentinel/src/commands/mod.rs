@@ -112,7 +112,7 @@ impl Sentinel {
         let is_it = |primary: &&mut Primary| {
             let addr = &primary.node.addr;
             addr.port == port
-                && (addr.host == host || asked.as_ref().is_some_and(|asked| asked.is_same(addr)))
+                && (addr.host == host || asked.as_ref().is_some_and(|asked| asked.ip == addr.ip))
         };
 
         let mut down = false;
