@@ -146,6 +146,8 @@ pub struct ReplconfOptions {
     pub keeps_data: bool,
     /// The replica has marked a slot as migrating or importing, and this server has not.
     pub has_extra_open_slot: bool,
+    /// The replica wants to reach another cluster node, which has had this address.
+    pub is_misdirected: bool,
     /// The result of comparing the replica's replication history with this server's, for the reply
     /// to PSYNC.
     pub relation: Option<Relation>,

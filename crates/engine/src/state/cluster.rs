@@ -99,6 +99,16 @@ impl Cluster {
         handle.view().open_slots().map(|step| step.slot).collect()
     }
 
+    /// The ID of this node's primary, if it is a replica in a cluster.
+    pub fn primary_id(&self) -> Option<String> {
+        Some(self.handle()?.view().me().primary?.to_string())
+    }
+
+    /// Whether this server is a cluster node with another ID than `id`.
+    pub(crate) fn is_other_than(&self, id: &[u8]) -> bool {
+        self.handle().is_some_and(|handle| handle.view().me().id.to_string().as_bytes() != id)
+    }
+
     /// Whether this node has marked `slot` as migrating or importing.
     pub(crate) fn is_open(&self, slot: u16) -> bool {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return false };

@@ -69,6 +69,7 @@ impl Machine {
             current_term: self.me.current_term,
             group: self.membership.as_ref().map(|membership| membership.group),
             position: self.position(),
+            incarnation: self.incarnation,
         })
     }
 

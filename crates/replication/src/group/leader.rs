@@ -293,10 +293,12 @@ impl Machine {
             || leader.heartbeats.get(&id).is_some_and(|at| self.facts.now - *at < span_ms)
     }
 
-    /// Whether a member's address answers with another ID.
+    /// Whether a member is silent, and a node without a place in any group has its address.
     pub(super) fn is_replaced(&self, member: &Member) -> bool {
         let status = self.peers.get(&member.address).and_then(|peer| peer.status);
-        member.id != self.me.id && status.is_some_and(|status| status.id != member.id)
+        let is_member = |id| self.membership.as_ref().is_some_and(|it| it.has(id));
+        status.is_some_and(|it| !is_member(it.id) && !self.is_foreign(&it))
+            && !self.is_recent(self.answered_at(member.id))
     }
 
     /// Whether a member supports the leader, and has the newest membership.
@@ -373,9 +375,13 @@ impl Machine {
     fn live_nodes(&self, leader: &Leader, replicas: &[ConnectedReplica]) -> Vec<Member> {
         let mut live = Vec::new();
         for replica in replicas {
-            // An accepted heartbeat proves that the replica's address works.
+            // The connection of a replica that has moved may still be open.
             let member = replica.member();
-            if !self.supports(leader, member.id, LEASE_MS) || self.is_replaced(&member) {
+            let is_there = self.peers.get(&member.address).is_some_and(|peer| {
+                self.facts.now - peer.answered_at < LEASE_MS
+                    && peer.status.is_some_and(|status| status.id == member.id)
+            });
+            if !self.supports(leader, member.id, LEASE_MS) || !is_there {
                 continue;
             }
 

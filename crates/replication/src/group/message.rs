@@ -30,10 +30,12 @@ pub struct Status {
     pub group: Option<NodeId>,
     /// The position of the node's data.
     pub position: Position,
+    /// The random number of the process. It tells two holders of one ID apart.
+    pub incarnation: u64,
 }
 
 impl Status {
-    /// Reads `ID,REPLICAS,TERM,GROUP,POSITION`.
+    /// Reads the fields in their order, separated by commas.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(',');
         Some(Self {
@@ -42,15 +44,17 @@ impl Status {
             current_term: parse_term(fields.next()?)?,
             group: NodeId::parse(fields.next()?),
             position: Position::parse(fields.next()?)?,
+            incarnation: fields.next()?.parse().ok()?,
         })
     }
 }
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, min_sync_replicas, current_term, group, position } = self;
+        let Self { id, min_sync_replicas, current_term, group, position, .. } = self;
         let group = group.map(|group| group.to_string()).unwrap_or_default();
-        write!(f, "{id},{min_sync_replicas},{current_term},{group},{position}")
+        write!(f, "{id},{min_sync_replicas},{current_term},{group},{position}")?;
+        write!(f, ",{}", self.incarnation)
     }
 }
 

@@ -124,6 +124,8 @@ pub struct Machine {
     facts: Facts,
     rng: Rng,
     me: Identity,
+    /// See [`Status::incarnation`].
+    incarnation: u64,
     /// The newest membership in the data.
     membership: Option<Membership>,
     /// The process has loaded its files, and is not ending.
@@ -154,6 +156,7 @@ impl Machine {
             config,
             facts: Facts::default(),
             me: data::new_identity(&mut rng),
+            incarnation: rng.next_u64(),
             rng,
             membership: None,
             is_running: false,

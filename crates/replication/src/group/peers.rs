@@ -1,11 +1,14 @@
 //! The nodes that a primary sends vote requests and heartbeats to: the addresses in its membership, and
 //! those of the nodes that want to be its replicas. The latter find a group whose addresses have changed.
+//!
+//! A member is its ID, at whatever address that answers. If two processes hold one ID, as after the copy
+//! of a volume, only the one that has answered first counts (rule 27).
 
 use ochre_base::clock::{BootTime, Millis};
 
 use super::{
-    Address, ConnectedReplica, Machine, PsyncGrant, Request, RequestKind, Response, Role, Status,
-    WITHHOLD_VOTES_MS,
+    Address, ConnectedReplica, LEASE_MS, Machine, NodeId, PsyncGrant, Request, RequestKind,
+    Response, Role, Status, WITHHOLD_VOTES_MS,
 };
 
 /// The silence after which a node counts as unreachable.
@@ -26,6 +29,16 @@ pub(super) struct Peer {
     pub(super) followed_at: BootTime,
     /// See [`Handshake::has_our_writes`].
     pub(super) has_our_writes: bool,
+    /// Set if the process at this address has the ID of another one.
+    duplicate: Option<Duplicate>,
+}
+
+/// The second holder of an ID. Until the first one answers again, it may be that node after a restart.
+#[derive(Debug, Clone, Copy)]
+struct Duplicate {
+    incarnation: u64,
+    since: BootTime,
+    is_proven: bool,
 }
 
 impl Default for Peer {
@@ -35,6 +48,7 @@ impl Default for Peer {
             answered_at: BootTime::LONG_AGO,
             followed_at: BootTime::LONG_AGO,
             has_our_writes: false,
+            duplicate: None,
         }
     }
 }
@@ -74,7 +88,7 @@ impl Machine {
                 // Any node may help a candidate. In term 0, no acknowledgement counts.
                 return if self.position().is_known() { grant(0) } else { Err(NoLeader) };
             }
-            self.record_handshake(handshake);
+            self.record_handshake(handshake)?;
         }
 
         // Only the leader may replace the data of a node that is in a group.
@@ -88,10 +102,15 @@ impl Machine {
         }
     }
 
-    fn record_handshake(&mut self, handshake: &Handshake) {
+    fn record_handshake(&mut self, handshake: &Handshake) -> Result<(), NoLeader> {
         let has_room = self.peers.len() < PEERS_MAX || self.peers.contains_key(&handshake.address);
         if !self.facts.is_primary || !has_room {
-            return;
+            return Ok(());
+        }
+
+        self.peers.entry(handshake.address.clone()).or_default().followed_at = self.facts.now;
+        if self.is_second_holder(&handshake.address, &handshake.status) {
+            return Err(NoLeader);
         }
 
         let is_member = self.membership.as_ref().is_some_and(|it| it.has(handshake.status.id));
@@ -101,13 +120,72 @@ impl Machine {
 
         let peer = self.peers.entry(handshake.address.clone()).or_default();
         peer.status = Some(handshake.status);
-        peer.followed_at = self.facts.now;
         peer.has_our_writes = handshake.has_our_writes;
         self.version += 1;
 
         if matches!(self.role, Role::Leader(_)) {
             self.raise_term(handshake.status.current_term);
         }
+        Ok(())
+    }
+
+    /// Whether another live process has the ID of the one at `address`. Reports that once it is proven.
+    fn is_second_holder(&mut self, address: &Address, status: &Status) -> bool {
+        let now = self.facts.now;
+        let is_rival =
+            |other: Status| other.id == status.id && other.incarnation != status.incarnation;
+        let rivals = self
+            .peers
+            .iter()
+            .filter(|(at, peer)| *at != address && peer.status.is_some_and(is_rival));
+        let own_answer = self.status().is_some_and(is_rival).then_some(now);
+        let rival_at = rivals.map(|(_, peer)| peer.answered_at).chain(own_answer).max();
+
+        let Some(peer) = self.peers.get_mut(address) else { return false };
+        peer.duplicate.take_if(|it| it.incarnation != status.incarnation);
+        let Some(rival_at) = rival_at.filter(|at| now - *at < LEASE_MS) else {
+            peer.duplicate.take_if(|it| !it.is_proven);
+            return peer.duplicate.is_some();
+        };
+
+        peer.status = None;
+        let new = Duplicate { incarnation: status.incarnation, since: now, is_proven: false };
+        let duplicate = peer.duplicate.get_or_insert(new);
+        // An answer of a process that has ended can be late, but not by this much.
+        if !duplicate.is_proven && rival_at - duplicate.since > SILENT_MS {
+            duplicate.is_proven = true;
+            self.log_lines.push(format!(
+                "The node at {address} has the ID {} of another running node, and does not count. \
+                 Stop it, delete its sync.id, and start it again.",
+                status.id
+            ));
+        }
+        true
+    }
+
+    /// The peer that has last answered under an ID.
+    pub(super) fn peer_of(&self, id: NodeId) -> Option<&Peer> {
+        let holders = self.peers.values().filter(|peer| peer.status.is_some_and(|it| it.id == id));
+        holders.max_by_key(|peer| peer.answered_at)
+    }
+
+    /// The time at which a node has last answered this one, at any address.
+    pub(super) fn answered_at(&self, id: NodeId) -> BootTime {
+        if id == self.me.id {
+            return self.facts.now;
+        }
+        self.peer_of(id).map_or(BootTime::LONG_AGO, |peer| peer.answered_at)
+    }
+
+    /// Whether a node has answered this primary within `sync-timeout`.
+    pub fn is_live(&self, id: NodeId) -> bool {
+        self.facts.now - self.answered_at(id) < self.config.timeout_ms.max(SILENT_MS)
+    }
+
+    /// Whether the membership has this ID at this address. Otherwise stale DNS may have misled the link.
+    pub fn is_member_at(&self, id: NodeId, address: &Address) -> bool {
+        let mut members = self.membership.iter().flat_map(|membership| &membership.members);
+        members.any(|member| member.id == id && member.address == *address)
     }
 
     /// Whether this node has a membership, or has met a node with one.
@@ -151,12 +229,7 @@ impl Machine {
             return now;
         }
 
-        membership.quorum_value(|member| {
-            if member.id == self.me.id {
-                return now;
-            }
-            self.peers.get(&member.address).map_or(BootTime::LONG_AGO, |peer| peer.answered_at)
-        })
+        membership.quorum_value(|member| self.answered_at(member.id))
     }
 
     /// Whether no majority has answered this primary for `sync-timeout`. It should then appear to be
@@ -199,6 +272,10 @@ impl Machine {
         sent_at: BootTime,
         response: Response,
     ) {
+        if self.is_second_holder(address, &response.status) {
+            return;
+        }
+
         let Some(peer) = self.peers.get_mut(address) else { return };
         let now = self.facts.now;
 

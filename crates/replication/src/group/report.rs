@@ -112,8 +112,7 @@ impl Machine {
         if self.is_replaced(member) {
             return MemberState::Lost;
         }
-        let peer = self.peers.get(&member.address);
-        if peer.is_none_or(|it| self.facts.now - it.answered_at >= LEASE_MS) {
+        if self.facts.now - self.answered_at(member.id) >= LEASE_MS {
             return MemberState::Silent;
         }
 

@@ -172,6 +172,11 @@ impl Machine {
         true
     }
 
+    /// Whether this node has just accepted a heartbeat, or has just voted.
+    pub fn hears_primary(&self) -> bool {
+        self.facts.now < self.voter.withhold_until
+    }
+
     /// The address of a new leader, once for each term. This replica should connect to it now.
     pub fn take_new_leader(&mut self) -> Option<Address> {
         self.voter.new_leader.take()

@@ -60,6 +60,8 @@ pub struct ReplicaHandshake {
     pub lineage: Option<Lineage>,
     /// The replica would wait for a failover if its data is ahead of the primary's.
     pub keeps_data: bool,
+    /// The cluster node that the replica wants to reach. Another one may have got its address.
+    pub primary_id: Option<String>,
     /// The slots that the replica has marked as migrating or importing.
     pub open_slots: Vec<u16>,
     /// Replication ID and offset for a partial resync.
@@ -416,6 +418,11 @@ impl Link {
         }
         if self.handshake.is_catching_up {
             capabilities.extend([&b"capa"[..], b"catch-up"]);
+        }
+
+        let primary_id = self.handshake.primary_id.as_ref().map(|id| format!("primary={id}"));
+        if let Some(id) = &primary_id {
+            capabilities.extend([&b"capa"[..], id.as_bytes()]);
         }
 
         let open_slots: Vec<String> =

@@ -13,11 +13,11 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
-use ochre_engine::actions::{history, replication, restart};
+use ochre_engine::actions::{group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{FeedSource, ReplicaState};
 use ochre_engine::state::mailbox::{Form, Snapshot};
-use ochre_engine::state::replicas::Replica;
+use ochre_engine::state::replicas::{GroupLink, Replica};
 use ochre_engine::state::slot_migration::Side;
 use ochre_engine::state::transfer::Taken;
 use ochre_engine::worker::Worker;
@@ -34,6 +34,8 @@ const ROUNDS: usize = 16;
 const GATHERED: u64 = 64 << 10;
 /// Maximum batching delay before sending to replicas, in nanoseconds.
 const GATHERED_NS: u64 = 1_000_000;
+/// The time for which a silent node of a group may hold up a snapshot, in milliseconds.
+const GROUP_STALL_MS: i64 = 2000;
 
 impl EventLoop {
     /// Starts sending a replica its snapshot, or handles the snapshot's failure.
@@ -236,13 +238,23 @@ impl EventLoop {
             let online = replica.online.load(Ordering::Relaxed);
             let streams = matches!(state.feed_source, FeedSource::Stream(_));
 
+            // A node of the group answers heartbeats. If it has gone, the next snapshot must not wait.
+            let has_gone = |link: &GroupLink| {
+                group::with(self.engine, |machine| !machine.is_live(link.handshake.status.id))
+            };
+            let is_stalled = streams
+                && connection.stuck
+                && (now_ms - state.took_ms > timeout_ms
+                    || now_ms - state.took_ms > GROUP_STALL_MS
+                        && replica.group_link.as_ref().is_some_and(has_gone));
+
             if online && replica.acknowledges && silent_ms > timeout_ms {
                 log::warning(&format!(
                     "Disconnecting timedout replica (streaming sync): {}",
                     name(replica)
                 ));
                 self.close(index);
-            } else if streams && connection.stuck && now_ms - state.took_ms > timeout_ms {
+            } else if is_stalled {
                 // A stalled replica delays all others that share the snapshot.
                 log::warning(&format!(
                     "Disconnecting timedout replica (full sync): {}",

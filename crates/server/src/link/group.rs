@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ochre_base::clock::{BootTime, Millis};
 use ochre_config::Settings;
 use ochre_engine::actions::{group, membership};
 use ochre_engine::cluster::group::SlotKeeper;
@@ -34,6 +35,8 @@ use crate::process::{instance, log, reason};
 const TICK: Duration = Duration::from_millis(100);
 /// The time between two polls while a primary has no lease.
 const SHORT_TICK: Duration = Duration::from_millis(20);
+/// The time between two lookups of a name at which an unexpected node answers.
+const LOOKUP_PERIOD_MS: Millis = 1000;
 /// The wait for a peer. A vote may need an fsync.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -169,6 +172,7 @@ impl Driver {
                 address: address.clone(),
                 has_logged_error: Arc::downgrade(&entry),
                 client: None,
+                resolved_at: BootTime::LONG_AGO,
             };
             // After a failure the peer counts as silent, and the next step tries again.
             if instance::spawn("group-link", move || link.run()).is_ok() {
@@ -237,6 +241,7 @@ struct PeerLink {
     /// The link's entry in [`Driver::links`].
     has_logged_error: Weak<AtomicBool>,
     client: Option<NodeClient>,
+    resolved_at: BootTime,
 }
 
 impl PeerLink {
@@ -265,6 +270,7 @@ impl PeerLink {
         let mut client = match self.client.take() {
             Some(client) => client,
             None => {
+                self.resolved_at = engine.host.boot_time();
                 let uses_tls = engine.settings().tls.replication;
                 let tls = uses_tls.then_some(&self.services.listening.tls);
                 NodeClient::dial(engine, tls, &self.address.host, self.address.port, TIMEOUT)?
@@ -285,9 +291,20 @@ impl PeerLink {
         let response =
             response.ok_or_else(|| NodeError::Protocol(io::ErrorKind::InvalidData.into()))?;
 
-        group::with(engine, |machine| {
+        let is_expected = group::with(engine, |machine| {
             machine.handle_response(&self.address, &request, sent_at, response);
+            machine.is_member_at(response.status.id, &self.address)
         });
+
+        if !is_expected && sent_at - self.resolved_at > LOOKUP_PERIOD_MS {
+            self.resolved_at = sent_at;
+            let remote = client.client.stream().socket().peer_addr().map_err(NodeError::Socket)?;
+            if resolve(&self.address.host, self.address.port)
+                .is_ok_and(|all| !all.contains(&remote))
+            {
+                return Ok(());
+            }
+        }
         self.client = Some(client);
         Ok(())
     }

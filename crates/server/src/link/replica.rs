@@ -61,6 +61,8 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connect timeout in a group. A new leader cannot serve until this thread is free to turn to it.
 const GROUP_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The shortest silence after which a link of a group is opened again, in milliseconds.
+const GROUP_SILENCE_MS: i64 = 3000;
 /// Polling interval while DEBUG SLEEP suspends the server.
 const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
@@ -84,6 +86,8 @@ pub(super) enum LinkError {
     Obsolete,
     #[error("this node knows a later term of its group")]
     Superseded,
+    #[error("the primary sends neither data nor heartbeats")]
+    Silent,
     #[error("this node's ID in its group has changed")]
     NewId,
     #[error("the primary's snapshot is older than this node's data, or is of another group")]
@@ -371,6 +375,7 @@ impl LinkThread {
             takes_over: engine.failover.is_in_progress(),
             lineage: Some(lineage.clone()),
             keeps_data,
+            primary_id: engine.cluster.primary_id().filter(|_| !is_catching_up),
             open_slots: engine.cluster.open_slots(),
             group_status,
             is_catching_up,
@@ -520,6 +525,17 @@ impl PrimaryConnection<'_> {
         })
     }
 
+    /// Fails if the primary of a group has gone without a FIN. It may be back at another address, and
+    /// need this replica long before `repl-timeout`.
+    fn check_silence(&self) -> Result<(), LinkError> {
+        let engine = self.context.engine;
+        let is_silent = engine.group.has_group_data()
+            && self.now_ms() - self.link.last_input_ms()
+                > engine.settings().sync_timeout_ms.max(GROUP_SILENCE_MS)
+            && !group::with(engine, |machine| machine.hears_primary());
+        if is_silent { Err(LinkError::Silent) } else { Ok(()) }
+    }
+
     /// Fails unless the group's rules let this node take data from the primary.
     fn accept_primary(&mut self) -> Result<(), LinkError> {
         let grant = self.link.grant();
@@ -591,7 +607,7 @@ impl PrimaryConnection<'_> {
                 self.context.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
                 Ok(bytes)
             }
-            Err(error) if is_silence(&error) => Ok(0),
+            Err(error) if is_silence(&error) => self.check_silence().map(|()| 0),
             Err(error) => Err(error.into()),
         }
     }

@@ -9,9 +9,11 @@ use ochre_replication::lineage::Relation;
 use crate::actions::{group, history};
 use crate::cluster::group::has_move;
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::request::commit;
 use crate::state::clients::FLAG_GROUP_LINK;
-use crate::state::replicas::GroupLink;
+use crate::state::mailbox::Message;
+use crate::state::replicas::{GroupLink, Replica};
 use crate::worker::Source;
 
 /// Handles REPLCONF VOTE, or else REPLCONF HEARTBEAT.
@@ -90,6 +92,19 @@ pub(super) fn link_of(cx: &Context<'_>) -> Option<GroupLink> {
         local_ip: ip_of(&cx.session.info.laddr),
         term: cx.session.replconf_options.grant.map_or(0, |grant| grant.term),
     })
+}
+
+/// Closes the earlier connections of a new replica's node. One that has ended without a FIN would pin
+/// the log, or hold up all snapshots, until `repl-timeout`.
+pub(super) fn close_older_links(engine: &Engine, new: &Replica) {
+    let Some(GroupLink { handshake, .. }) = &new.group_link else { return };
+    let is_same_node = |link: &GroupLink| link.handshake.status.id == handshake.status.id;
+
+    for old in engine.replicas.all() {
+        if old.group_link.as_ref().is_some_and(is_same_node) {
+            engine.send_to(old.event_loop, Message::Kill { client: old.client });
+        }
+    }
 }
 
 /// Handles the argument of a PING from the primary or the AOF, which may be a membership.

@@ -42,6 +42,11 @@ pub(super) fn sync(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result 
 
 pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
+    if cx.session.replconf_options.is_misdirected {
+        return Err(ReplyError::fixed(
+            "TRYAGAIN Another cluster node has the address of the primary",
+        ));
+    }
     if args.get(3).is_some_and(|word| is(word, "failover")) {
         take_over(cx, args[1])?;
     }
@@ -249,6 +254,7 @@ fn become_replica(
     let rdb_only = announced.rdb_only;
     let feed_source = if from.is_some() { FeedSource::Log } else { FeedSource::Nothing };
     info.set_flag(FLAG_REPLICA, true);
+    group::close_older_links(cx.engine, &replica);
     cx.engine.replicas.add(Arc::clone(&replica));
     let took_ms = cx.worker.now.steady_ms;
     let state = ReplicaState { replica, offset, epoch, feed_source, took_ms, rdb_only };
@@ -315,6 +321,9 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 announced.lineage =
                     str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
+            }
+            if let Some(id) = value.strip_prefix(b"primary=") {
+                announced.is_misdirected = cx.engine.cluster.is_other_than(id);
             }
             if let Some(slot) = value.strip_prefix(b"open-slot=").and_then(parse_i64) {
                 let is_open = u16::try_from(slot).is_ok_and(|it| cx.engine.cluster.is_open(it));
