@@ -61,7 +61,7 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
         return false;
     }
     let Some(started) = primary.failover.started_at else { return true };
-    let next = started.saturating_add(primary.options.failover_timeout.saturating_mul(2));
+    let next = started.saturating_add(primary.failover_timeout().saturating_mul(2));
     if core.now >= next {
         return true;
     }
@@ -162,7 +162,7 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
     let mut is_mine = leader.as_deref() == Some(core.globals.myid.as_str());
     plant!(SkipElection, is_mine = true);
     if !is_mine {
-        let timeout = core.timing.election_timeout.min(primary.options.failover_timeout);
+        let timeout = core.timing.election_timeout.min(primary.failover_timeout());
         let started = primary.failover.started_at.unwrap_or(core.now);
         if core.now - started > timeout {
             abort(core, primary, "-failover-abort-not-elected");
@@ -295,7 +295,7 @@ fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
         if primary.node.is_down() { timing.ping_period * 5 } else { timing.info_period * 3 };
     is_healthy(core, replica)
         && replica.node.info_at.is_some_and(|at| core.now - at <= info_max)
-        && replica.link_down_ms <= link_down_max
+        && (replica.is_in_group || replica.link_down_ms <= link_down_max)
 }
 
 /// Sends REPLICAOF with an address or NO ONE. Also disconnects the server's clients, so that they
@@ -357,7 +357,7 @@ fn send_promotion(core: &mut Core, primary: &mut Primary) {
         core.trace(|| Trace::PromotionSent);
         primary.failover.has_paused = primary.failover.cause == Cause::Coordinated;
         enter_step(core, primary, Step::WaitPromotion);
-    } else if core.now - primary.failover.step_at > primary.options.failover_timeout {
+    } else if core.now - primary.failover.step_at > primary.failover_timeout() {
         abort(core, primary, "-failover-abort-slave-timeout");
     }
 }
@@ -408,7 +408,7 @@ fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     let addr = &replica.node.addr;
     // The pause holds the hello messages of all sentinels, and their PINGs behind those. It must end
     // before they find the primary down, and replace it without its help.
-    let timeout = primary.options.failover_timeout.min(primary.options.down_after / 2).max(1);
+    let timeout = primary.failover_timeout().min(primary.options.down_after / 2).max(1);
     // FAILOVER releases the writers as soon as it has ended. They would get READONLY before they are disconnected.
     let pause = (timeout + (primary.options.down_after / 4).min(DISCONNECTION_MS)).to_string();
     let client = server_command(&primary.options, "client");
@@ -447,7 +447,7 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     {
         node.info_sent_at = Some(core.now);
     }
-    if core.now - primary.failover.step_at <= primary.options.failover_timeout {
+    if core.now - primary.failover.step_at <= primary.failover_timeout() {
         return;
     }
     if primary.failover.cause == Cause::Coordinated {
@@ -549,7 +549,7 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
         replica.is_some_and(|one| one.reconf != Reconf::Done && !one.node.is_down())
     };
     let done = !others.iter().any(waits);
-    let late = core.now - primary.failover.step_at > primary.options.failover_timeout;
+    let late = core.now - primary.failover.step_at > primary.failover_timeout();
     if !done && !late {
         return;
     }

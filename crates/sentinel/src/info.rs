@@ -34,6 +34,7 @@ struct Facts<'a> {
     /// The server runs a FAILOVER command.
     in_failover: bool,
     keeps_data: bool,
+    is_in_group: bool,
 }
 
 fn facts(text: &str) -> Facts<'_> {
@@ -55,6 +56,7 @@ fn facts(text: &str) -> Facts<'_> {
             }
             "master_failover_state" => facts.in_failover = value != "no-failover",
             "master_lost_history" => facts.keeps_data = value == "yes",
+            "sync_group" => facts.is_in_group = !value.is_empty(),
             "slave_priority" => facts.priority = value.parse().ok(),
             "slave_repl_offset" => facts.offset = value.parse().ok(),
             "master_repl_offset" => facts.end = value.parse().ok(),
@@ -193,6 +195,7 @@ fn apply_replica_info(
         replica.link_down_ms = facts.link_down_s.saturating_mul(1000);
     }
     replica.keeps_data = facts.keeps_data;
+    replica.is_in_group = facts.is_in_group;
     replica.priority = facts.priority.unwrap_or(replica.priority);
     // A promoted replica no longer reports a replica offset, and its previous one is stale.
     let mut offset = if facts.role == Some(Role::Primary) { facts.end } else { facts.offset };

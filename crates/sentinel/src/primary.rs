@@ -8,6 +8,9 @@ use ochre_base::clock::Millis;
 use crate::addr::Addr;
 use crate::link::LinkId;
 
+/// The longest wait for a step of a failover in a synchronous group, in milliseconds.
+const GROUP_TIMEOUT: Millis = 2000;
+
 /// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -123,6 +126,8 @@ pub struct Replica {
     pub link_down_ms: Millis,
     /// The replica is ahead of its restarted primary, and waits for a failover.
     pub(crate) keeps_data: bool,
+    /// The replica belongs to a synchronous group, so its promotion can lose no write.
+    pub(crate) is_in_group: bool,
     /// The replica was selected for promotion.
     pub promoted: bool,
     /// The reconfiguration progress.
@@ -143,6 +148,7 @@ impl Replica {
             link_up: false,
             link_down_ms: 0,
             keeps_data: false,
+            is_in_group: false,
             promoted: false,
             reconf: Reconf::None,
             reconf_at: now,
@@ -293,6 +299,19 @@ impl Primary {
     /// Whether a failover is in progress.
     pub fn is_failing_over(&self) -> bool {
         self.failover.step != Step::None
+    }
+
+    /// Shortens a timeout if the servers form a synchronous group. There a second failover costs no
+    /// data, and waiting costs availability.
+    pub(crate) fn timeout(&self, usual: Millis) -> Millis {
+        let is_planned = self.is_failing_over() && self.failover.cause == Cause::Coordinated;
+        let is_group = self.replicas.values().any(|replica| replica.is_in_group);
+        if is_group && !is_planned { usual.min(GROUP_TIMEOUT) } else { usual }
+    }
+
+    /// The longest wait for a step of a failover, in milliseconds.
+    pub(crate) fn failover_timeout(&self) -> Millis {
+        self.timeout(self.options.failover_timeout)
     }
 
     /// The address announced to clients and sentinels: the promoted replica's, once it is a

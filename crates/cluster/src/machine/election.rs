@@ -97,7 +97,8 @@ impl Machine {
 
         let timeout = (2 * self.config.node_timeout).max(2000);
         // A primary that waits for its successor does so for a bounded time, and refuses writes.
-        let mut is_urgent = self.facts.awaits_failover;
+        // In a group, a needless election costs no data.
+        let mut is_urgent = self.facts.awaits_failover || self.facts.is_in_group;
         plant!(WaitOutLostElection, is_urgent = false);
         let retry_after = if is_urgent { URGENT_RETRY } else { 2 * timeout };
         if self.election.at.is_none_or(|at| self.now - at > retry_after) {
@@ -141,7 +142,9 @@ impl Machine {
         let limit = self.config.replica_ping_period.saturating_add(timeout.saturating_mul(factor));
         // Exclude the time spent detecting the failure.
         let is_fresh = |age: Millis| (if age > timeout { age - timeout } else { age }) <= limit;
-        factor == 0 || self.facts.data_age.is_some_and(is_fresh)
+        // The winner in a group catches up before it serves.
+        let will_catch_up = self.facts.is_in_group && self.facts.offset > 0;
+        factor == 0 || will_catch_up || self.facts.data_age.is_some_and(is_fresh)
     }
 
     fn delay_unit(&self) -> Millis {

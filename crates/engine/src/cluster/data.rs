@@ -143,11 +143,14 @@ impl Server for NodeData {
         if !primary_link.is_on() {
             let now_ms = (self.clock)().steady_ms;
             let yielded = restart::yielded_offset(self.engine, now_ms);
+            // Voters refuse a replica that is behind this offset. In a group, any replica will do.
+            let steps_down = should_step_down(self.engine);
+            let offset =
+                if steps_down { 0 } else { yielded.unwrap_or_else(|| self.engine.log.end()) };
             return Facts {
-                offset: yielded.unwrap_or_else(|| self.engine.log.end()),
+                offset,
                 cleared_offset: restart::cleared_offset(self.engine),
-                awaits_failover: restart::is_yielding(self.engine, now_ms)
-                    || should_step_down(self.engine),
+                awaits_failover: restart::is_yielding(self.engine, now_ms) || steps_down,
                 ..Facts::default()
             };
         }

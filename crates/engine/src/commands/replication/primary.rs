@@ -107,6 +107,10 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
 /// Compares the replica's data with this server's. Refuses the synchronization if the replica has
 /// more data, and this server waits for it to take over.
 fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
+    // In a group, only the group's rules judge data.
+    let has_group =
+        cx.session.replconf_options.group_status.as_ref().is_some_and(|it| it.group.is_some());
+    let is_in_group = has_group && cx.engine.group.is_on();
     if !cx.worker.runtime.settings.restart_protection {
         return Ok(());
     }
@@ -124,8 +128,9 @@ fn compare(cx: &mut Context<'_>, id: &[u8], offset: Option<u64>) -> Result {
     };
 
     // No cluster elects a successor for a primary without slots.
-    let keeps_data =
-        announced.keeps_data && (!engine.cluster.is_on() || engine.cluster.owns_slots());
+    let keeps_data = announced.keeps_data
+        && !is_in_group
+        && (!engine.cluster.is_on() || engine.cluster.owns_slots());
     announced.relation = Some(restart::compare_with_replica(engine, lineage, keeps_data, now_ms));
     if keeps_data
         && announced.relation == Some(Relation::Ahead)
@@ -165,7 +170,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
 /// Whether this server must not synchronize replicas, because its own data may soon be replaced.
 fn is_cut_off(cx: &Context<'_>) -> bool {
     let announced = &cx.session.replconf_options;
-    if announced.is_catching_up && announced.grant.is_some() {
+    if announced.grant.is_some_and(|grant| announced.is_catching_up || grant.term > 0) {
         return false;
     }
     let link = &cx.engine.primary_link;
