@@ -22,7 +22,7 @@ pub mod password;
 pub mod selector;
 pub mod user;
 
-pub use check::{Denied, Grant, Request};
+pub use check::{Denied, Grant, HELLO_CHANNEL, Request};
 pub use commands::{Commands, RowId};
 pub use error::RuleError;
 pub use file::Users;

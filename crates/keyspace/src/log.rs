@@ -232,6 +232,8 @@ struct Window {
     end: u64,
     /// Offset after the last record that has changed data, since the log was restarted or off.
     last_write: Option<u64>,
+    /// See [`ReplicationLog::largest_record`].
+    largest: Range<u64>,
     /// See [`ReplicationLog::take_idle`].
     idle: u64,
     /// Backlog size limit in bytes.
@@ -280,6 +282,7 @@ impl ReplicationLog {
                 start: 0,
                 end: 0,
                 last_write: None,
+                largest: 0..0,
                 idle: 0,
                 limit: limit.max(LIMIT_MIN),
                 selected: None,
@@ -548,6 +551,11 @@ impl ReplicationLog {
         std::mem::take(&mut lock(&self.window).idle)
     }
 
+    /// The size of the largest recent record, in bytes. It is forgotten when it leaves the backlog.
+    pub fn largest_record(&self) -> u64 {
+        lock(&self.window).largest_record()
+    }
+
     /// Offset of the first byte still held.
     pub fn start(&self) -> u64 {
         lock(&self.window).start
@@ -602,9 +610,17 @@ impl Window {
         if effects.changes_data {
             self.last_write = Some(self.end);
         }
+        if self.end - start > self.largest_record() {
+            self.largest = start..self.end;
+        }
         if let Some(number) = effects.mark {
             self.marks.push((number, start..self.end));
         }
+    }
+
+    #[inline]
+    fn largest_record(&self) -> u64 {
+        if self.largest.end > self.start { self.largest.end - self.largest.start } else { 0 }
     }
 
     fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
@@ -655,6 +671,7 @@ impl Window {
     fn drop_chunks(&mut self) {
         self.chunks = VecDeque::new();
         self.held = 0;
+        self.largest = 0..0;
         self.pinned.set(0);
     }
 

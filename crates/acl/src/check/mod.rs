@@ -20,7 +20,7 @@ use crate::selector::{ON_DATABASE, Selector};
 use crate::user::User;
 
 /// The channel on which sentinels announce themselves and their primaries.
-const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 /// A command to authorize.
 #[derive(Debug, Clone, Copy)]
@@ -75,6 +75,11 @@ impl User {
             }
         }
         Err(furthest)
+    }
+
+    /// Whether the user may run a command that changes the primary, as a sentinel's user does.
+    pub fn may_change_primary(&self) -> bool {
+        self.may_change_primary
     }
 
     /// Whether the user may run the command with read access to all keys, as SORT's BY and GET

@@ -15,6 +15,7 @@ use crate::engine::Engine;
 use crate::state::group::HeldMessage;
 use crate::state::leader_term::{CommitPoint, LeaderTerm, Outcome};
 use crate::state::mailbox::Message;
+use crate::state::replicas::GroupLink;
 
 /// The event loops that a change of the leader term concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +67,7 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
         leader_term.is_over.store(true, SeqCst);
         return Wake::All;
     };
+    leader_term.progress_at.store(leadership.progress_at, SeqCst);
     let old_offset = leader_term.commit_offset.fetch_max(leadership.commit_offset, SeqCst);
     let old_lease = leader_term.lease_until.swap(leadership.lease_until, SeqCst);
     if old_lease <= now && now < leadership.lease_until {
@@ -106,6 +108,11 @@ pub fn record_acks(engine: &Engine, term: u64, replica: Option<(NodeId, u64)>) {
             machine.record_ack(id, term, offset);
         }
     });
+}
+
+/// Counts it as progress that a replica has received a large write up to `offset`.
+pub(crate) fn record_receipt(engine: &Engine, link: &GroupLink, offset: u64) {
+    with(engine, |machine| machine.record_receipt(link.handshake.status.id, link.term, offset));
 }
 
 /// Whether no client's output waits for a majority, or can be released any more.

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
 use ochre_replication::group::{Address, Config, ConnectedReplica, MARK, Membership, Party, Slots};
 
 use super::failover::update_replicaof;
-use super::{group, history};
+use super::{backlog, group, history};
 use crate::engine::Engine;
 use crate::state::leader_term::{CommitPoint, LeaderTerm};
 use crate::state::mailbox::Message;
@@ -48,6 +48,7 @@ pub fn switch_off(engine: &Engine) {
 
     group::with(engine, |machine| machine.configure(Config::default()));
     group::close_leader_term(engine);
+    backlog::retain_for_members(engine);
 
     if !engine.primary_link.is_on() {
         if engine.log.follows() {
@@ -162,7 +163,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
         let offset = if leadership.is_some() {
             engine.log.append_control(&entry)
         } else {
-            let leader_term = LeaderTerm::new(term, engine.cluster.is_on());
+            let leader_term = LeaderTerm::new(term, engine.log.end(), engine.cluster.is_on());
             leader_term.set_served(&membership.slots.served());
             *engine.group.leader_term.lock() = Some(Arc::new(leader_term));
             engine.log.lead_with(&entry)

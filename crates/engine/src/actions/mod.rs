@@ -1,6 +1,7 @@
 //! Operations on the shared state and on sessions that do not run a command.
 
 pub mod acl;
+pub mod backlog;
 pub(crate) mod client_filter;
 pub(crate) mod digest;
 pub mod events;

@@ -9,6 +9,10 @@ use std::sync::atomic::{
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
 
+/// Connections beyond `maxclients` for a synchronous group: two for each member and sentinel, and some
+/// that are not proven yet.
+pub const RESERVED_CLIENTS: usize = 32;
+
 /// All connected clients, by id. Its lock is held for an insertion, a removal or a copy of the list
 /// only.
 #[derive(Debug, Default)]
@@ -17,6 +21,8 @@ pub struct Clients {
     /// Time of the last warning about an HTTP request, in steady seconds.
     http_warned_s: AtomicI64,
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
+    /// The clients that were added beyond the limit, oldest first. Locked before `by_id`.
+    reserved: Mutex<Vec<Arc<ClientInfo>>>,
 }
 
 impl Clients {
@@ -48,6 +54,20 @@ impl Clients {
         }
         map.insert(info.id, info);
         true
+    }
+
+    /// Adds a client beyond the limit. If the reserve is full, returns the oldest unproven client, which
+    /// the caller must close. That may be the new one.
+    pub fn add_reserved(&self, info: Arc<ClientInfo>) -> Option<Arc<ClientInfo>> {
+        let mut reserved = self.reserved.lock();
+        reserved.retain(|other| self.map().contains_key(&other.id));
+
+        info.set_flag(FLAG_UNPROVEN, true);
+        self.add(Arc::clone(&info), usize::MAX);
+        reserved.push(info);
+
+        let oldest = reserved.iter().position(|info| info.has_flag(FLAG_UNPROVEN))?;
+        (reserved.len() > RESERVED_CLIENTS).then(|| reserved.remove(oldest))
     }
 
     /// Removes a disconnected client.
@@ -206,6 +226,9 @@ pub const FLAG_SLOT_EXPORT: u32 = 1 << 20;
 
 /// The client is a primary that sends vote requests and heartbeats for synchronous replication.
 pub const FLAG_GROUP_LINK: u32 = 1 << 21;
+
+/// The connection is beyond `maxclients`, and has yet to prove that it is a member's or a sentinel's.
+pub const FLAG_UNPROVEN: u32 = 1 << 22;
 
 /// A client's connection name, library information and user name.
 #[derive(Debug, Default, Clone)]

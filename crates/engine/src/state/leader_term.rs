@@ -27,6 +27,10 @@ const OPEN: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct LeaderTerm {
     pub(crate) term: u64,
+    /// The end of the log before the term.
+    start_offset: u64,
+    /// The last time at which a majority has had the whole log, or has got more of it.
+    pub(crate) progress_at: AtomicBootTime,
     /// A majority has the log up to this offset.
     pub(crate) commit_offset: AtomicU64,
     /// The end of the lease.
@@ -41,9 +45,11 @@ pub struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    pub(crate) fn new(term: u64, is_in_cluster: bool) -> Self {
+    pub(crate) fn new(term: u64, start_offset: u64, is_in_cluster: bool) -> Self {
         Self {
             term,
+            start_offset,
+            progress_at: AtomicBootTime::new(BootTime::LONG_AGO),
             commit_offset: 0.into(),
             lease_until: AtomicBootTime::new(BootTime::LONG_AGO),
             is_over: false.into(),
@@ -54,11 +60,16 @@ impl LeaderTerm {
 
     /// A leader term in which nothing is ever committed.
     pub(crate) fn void() -> Self {
-        Self { is_over: true.into(), last_offset: 1.into(), ..Self::new(0, false) }
+        Self { is_over: true.into(), last_offset: 1.into(), ..Self::new(0, 0, false) }
     }
 
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(SeqCst)
+    }
+
+    /// The offset from which the writes of this term are not committed.
+    pub(crate) fn uncommitted_from(&self) -> u64 {
+        self.commit_offset.load(SeqCst).max(self.start_offset)
     }
 
     /// Whether the leader may serve a slot of its cluster.
@@ -124,7 +135,7 @@ impl CommitPoint {
 struct Part {
     bytes: usize,
     commit_point: CommitPoint,
-    since_ms: Millis,
+    since: BootTime,
 }
 
 /// The commit points on a connection's output. That output consists of `free_bytes`, the parts, and
@@ -138,6 +149,8 @@ pub struct HeldOutput {
     free_bytes: usize,
     /// The sum of the parts' sizes.
     part_bytes: usize,
+    /// The end of the log at the time when the client's write began to wait for room in it.
+    pub(crate) queued_at_offset: Option<u64>,
 }
 
 impl HeldOutput {
@@ -168,12 +181,12 @@ impl HeldOutput {
     }
 
     /// Gives the new ones of the `pending` bytes a commit point, and releases the committed parts.
-    /// Returns the state of the rest. A part that has waited for `timeout_ms` is `Unknown`.
+    /// Returns the state of the rest. It is `Unknown` once the majority has made no progress for `timeout_ms`.
     pub fn release(
         &mut self,
         log: &ReplicationLog,
         pending: usize,
-        now_ms: Millis,
+        now: BootTime,
         timeout_ms: Millis,
     ) -> Outcome {
         let bytes = pending.saturating_sub(self.free_bytes + self.part_bytes);
@@ -181,7 +194,7 @@ impl HeldOutput {
             self.parts.push_back(Part {
                 bytes: 0,
                 commit_point: CommitPoint::new(leader_term, log),
-                since_ms: now_ms,
+                since: now,
             });
         }
         if let Some(last) = self.parts.back_mut() {
@@ -190,9 +203,11 @@ impl HeldOutput {
         }
 
         while let Some(part) = self.parts.front() {
+            let progress_at =
+                part.commit_point.leader_term.progress_at.load(SeqCst).max(part.since);
             match part.commit_point.outcome() {
                 Outcome::Committed => {}
-                Outcome::Waiting if now_ms - part.since_ms < timeout_ms => return Outcome::Waiting,
+                Outcome::Waiting if now - progress_at < timeout_ms => return Outcome::Waiting,
                 Outcome::Waiting | Outcome::Unknown => return Outcome::Unknown,
             }
 

@@ -41,6 +41,8 @@ pub struct SyncRequest {
     pub announces: bool,
     /// The replica accepts a snapshot of unknown size.
     pub takes_stream: bool,
+    /// A group's writes may wait for this replica, so `repl-diskless-sync-delay` does not apply.
+    pub is_urgent: bool,
     /// The requested snapshot's format and content.
     pub wants: SnapshotKind,
 }

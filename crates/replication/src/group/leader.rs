@@ -34,8 +34,12 @@ pub(super) struct Leader {
     pub(super) match_offsets: BTreeMap<NodeId, u64>,
     /// The sending time of the last heartbeat that each node has accepted.
     heartbeats: BTreeMap<NodeId, BootTime>,
-    /// The last time at which each member has had the whole log, or has acknowledged more of it.
+    /// The last time at which each member has had the whole log, or has got more of it.
     progress: BTreeMap<NodeId, BootTime>,
+    /// The highest offset within an incomplete write that each member has received.
+    received: BTreeMap<NodeId, u64>,
+    /// See [`Leadership::progress_at`].
+    progress_at: BootTime,
 }
 
 impl Leader {
@@ -52,6 +56,8 @@ impl Leader {
             match_offsets: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
             progress: BTreeMap::new(),
+            received: BTreeMap::new(),
+            progress_at: now,
         }
     }
 
@@ -112,6 +118,8 @@ pub struct Leadership {
     pub commit_offset: u64,
     /// No later leader exists before this time.
     pub lease_until: BootTime,
+    /// The last time at which a quorum has had the whole log, or has got more of it.
+    pub progress_at: BootTime,
 }
 
 /// A replica of this primary: a member, or a learner that could become one.
@@ -147,6 +155,7 @@ impl Machine {
             leader.membership_at = now;
             leader.match_offsets.retain(|id, _| membership.has(*id));
             leader.progress.retain(|id, _| membership.has(*id));
+            leader.received.retain(|id, _| membership.has(*id));
         } else {
             // The candidate has won. Raising the term is its vote for itself.
             debug_assert!(term > self.me.current_term);
@@ -189,10 +198,11 @@ impl Machine {
 
     /// The state of this node's term; `None` unless it leads.
     pub fn leadership(&self) -> Option<Leadership> {
-        let Role::Leader(Leader { term, commit_offset, lease_until, .. }) = self.role else {
+        let Role::Leader(Leader { term, commit_offset, lease_until, progress_at, .. }) = self.role
+        else {
             return None;
         };
-        Some(Leadership { term, commit_offset, lease_until })
+        Some(Leadership { term, commit_offset, lease_until, progress_at })
     }
 
     /// The newest membership, if this node leads and has committed it.
@@ -233,6 +243,33 @@ impl Machine {
         }
     }
 
+    /// Counts a part of a large write as a member's progress. It commits nothing.
+    pub fn record_receipt(&mut self, id: NodeId, term: u64, offset: u64) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress_at) = leader.progress.get_mut(&id).filter(|_| term == leader.term) else {
+            return;
+        };
+
+        let received = leader.received.entry(id).or_default();
+        if offset > *received {
+            *received = offset;
+            *progress_at = self.facts.now;
+        }
+    }
+
+    /// Moves [`Machine::retain_from`] to the offset that all live members have.
+    pub(super) fn tick_retention(&mut self) {
+        let (Role::Leader(leader), Some(membership)) = (&self.role, &self.membership) else {
+            return;
+        };
+
+        // A new leader has not heard from all members yet.
+        let is_new = self.is_recent(leader.membership_at);
+        let live = membership.members.iter().filter(|member| is_new || self.is_live(member.id));
+        let offsets = live.map(|it| *leader.match_offsets.get(&it.id).unwrap_or(&self.retain_from));
+        self.retain_from = offsets.fold(leader.commit_offset.max(self.retain_from), u64::min);
+    }
+
     /// Handles the response to a heartbeat of `term`.
     pub(super) fn record_heartbeat(&mut self, term: u64, sent_at: BootTime, response: Response) {
         let Role::Leader(leader) = &mut self.role else { return };
@@ -265,6 +302,7 @@ impl Machine {
                 *progress_at = now;
             }
         }
+        leader.progress_at = membership.quorum_value(|member| leader.progress[&member.id]);
 
         let old_commit_offset = leader.commit_offset;
         let had_pending_change = leader.has_pending_change();

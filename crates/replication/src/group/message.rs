@@ -6,6 +6,7 @@
 //! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa catch-up`
 //! -> PSYNC ...                        +CONTINUE or +FULLRESYNC, ending in `sync=grant`; or -NOLEADER
 //! -> REPLCONF ACK n capa holds=m      n is applied, m is stored; only m counts towards a quorum
+//!    ... capa received=r              a write that is not complete yet has arrived up to r
 //! ```
 //!
 //! A reader ignores further fields, so that a later version can add some.
@@ -86,6 +87,8 @@ pub enum RequestKind {
         is_complete: bool,
         /// The leader's address.
         address: Address,
+        /// A live member may lack the log from this offset on.
+        retain_from: u64,
     },
 }
 
@@ -110,7 +113,12 @@ impl Request {
             let voters = last.split_terminator(',').take(VOTERS_MAX).map(NodeId::parse);
             RequestKind::Vote { is_catching_up: flag, voters: voters.collect::<Option<_>>()? }
         } else {
-            RequestKind::Heartbeat { is_complete: flag, address: Address::parse(last)? }
+            let retain_from = words.next()?.parse().ok()?;
+            RequestKind::Heartbeat {
+                is_complete: flag,
+                address: Address::parse(last)?,
+                retain_from,
+            }
         };
         Some(Self { sender, term, kind })
     }
@@ -124,7 +132,9 @@ impl fmt::Display for Request {
                 write!(f, "{is_catching_up} ")?;
                 voters.iter().try_for_each(|id| write!(f, "{id},"))
             }
-            RequestKind::Heartbeat { is_complete, address } => write!(f, "{is_complete} {address}"),
+            RequestKind::Heartbeat { is_complete, address, retain_from } => {
+                write!(f, "{is_complete} {address} {retain_from}")
+            }
         }
     }
 }

@@ -136,6 +136,8 @@ pub struct Machine {
     /// A node of the live group has followed this process, or has asked to.
     is_known_to_group: bool,
     voter: Voter,
+    /// See [`Machine::retain_from`].
+    retain_from: u64,
     peers: BTreeMap<Address, Peer>,
     /// The time at which this primary was promoted, or last had a lease.
     served_at: BootTime,
@@ -164,6 +166,7 @@ impl Machine {
             role: Role::Follower,
             is_known_to_group: false,
             voter: Voter::default(),
+            retain_from: 0,
             peers: BTreeMap::new(),
             served_at: BootTime::default(),
             reached_quorum_at: BootTime::default(),
@@ -217,6 +220,13 @@ impl Machine {
     pub fn tick(&mut self, replicas: &[ConnectedReplica]) {
         self.tick_peers(replicas);
         self.tick_election();
+        self.tick_retention();
+    }
+
+    /// The offset from which a live member may lack the log; `None` outside a group. Each node keeps
+    /// that part, because it may be the next leader.
+    pub fn retain_from(&self) -> Option<u64> {
+        (self.is_active() && self.position().is_known()).then_some(self.retain_from)
     }
 
     /// The membership that this node should append to its log now, if any. With a new term it makes the

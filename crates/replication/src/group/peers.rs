@@ -258,7 +258,9 @@ impl Machine {
             Role::Follower => return None,
             Role::Candidate(candidate) => (candidate.term, candidate.vote_request()),
             Role::Leader(leader) => {
-                (leader.term, RequestKind::Heartbeat { is_complete: self.is_complete(), address })
+                let is_complete = self.is_complete();
+                let retain_from = self.retain_from;
+                (leader.term, RequestKind::Heartbeat { is_complete, address, retain_from })
             }
         };
         Some(Request { sender: self.status()?, term, kind })

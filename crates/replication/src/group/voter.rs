@@ -68,7 +68,10 @@ impl Machine {
             RequestKind::Vote { is_catching_up, voters } => {
                 self.handle_vote_request(sender.id, request.term, *is_catching_up, voters)
             }
-            RequestKind::Heartbeat { is_complete, address } => {
+            RequestKind::Heartbeat { is_complete, address, retain_from } => {
+                if request.term >= self.me.current_term {
+                    self.retain_from = *retain_from;
+                }
                 self.handle_heartbeat(sender.id, request.term, *is_complete, address)
             }
         };

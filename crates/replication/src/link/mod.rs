@@ -83,6 +83,8 @@ pub struct Progress {
     pub has_diverged: bool,
     /// The offset that counts towards the majority of a group, if any does.
     pub held: Option<u64>,
+    /// In a group: the offset up to which an incomplete write has arrived.
+    pub received: Option<u64>,
 }
 
 /// A protocol event on the replication link.
@@ -501,6 +503,7 @@ impl Link {
         self.acked_ms = now_ms;
         self.acked = progress;
         let held = progress.held.map(|offset| format!("holds={offset}"));
+        let received = progress.received.map(|offset| format!("received={offset}"));
         let applied = progress.applied.to_string();
         let synced = progress.synced.map(|offset| offset.to_string());
         let mut words = vec!["REPLCONF", "ACK", &applied];
@@ -510,8 +513,8 @@ impl Link {
         if progress.has_diverged {
             words.extend(["capa", "diverged"]);
         }
-        if let Some(held) = &held {
-            words.extend(["capa", held]);
+        for offset in held.iter().chain(&received) {
+            words.extend(["capa", offset]);
         }
         push_command(out, &words);
     }

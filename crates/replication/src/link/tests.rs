@@ -69,7 +69,7 @@ fn everywhere(handshake: &ReplicaHandshake, bytes: &[u8]) -> Outcome {
 }
 
 fn progress(applied: u64, synced: Option<u64>) -> Progress {
-    Progress { applied, synced, has_diverged: false, held: None }
+    Progress { applied, synced, ..Progress::default() }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use ochre_config::snapshot::TlsUser;
 use ochre_engine::engine::Engine;
 use ochre_engine::session::Session;
 use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
-use ochre_engine::state::mailbox::Wake;
+use ochre_engine::state::mailbox::{Message, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
 use ochre_os::poll::Token;
@@ -39,7 +39,7 @@ const HANDSHAKE_MS: i64 = 10_000;
 /// Delay before retrying a failed accept, in milliseconds.
 const REST_MS: i64 = 100;
 
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 const DENIED: &[u8] = b"-DENIED Ochre is running in protected mode because protected mode is enabled and \
 no password is set for the default user. In this mode connections are only accepted from the loopback \
 interface. To connect from other hosts, either set a password (directive requirepass), or, if you are sure \
@@ -198,7 +198,13 @@ impl EventLoop {
 
         let info = Arc::new(info);
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
-            return self.reject(&mut socket, TOO_MANY);
+            // A group serves nobody unless its members and sentinels can connect.
+            if !self.engine.group.is_on() {
+                return self.reject(&mut socket, TOO_MANY);
+            }
+            if let Some(oldest) = self.engine.clients.add_reserved(Arc::clone(&info)) {
+                self.engine.send_to(oldest.event_loop, Message::Kill { client: oldest.id });
+            }
         }
 
         let mut session = Session::new(info, false);

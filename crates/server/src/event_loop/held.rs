@@ -4,6 +4,7 @@
 //! has become committed. If the outcome of a command is unknown, its connection is closed: a client
 //! would take an error for "not done".
 
+use ochre_base::clock::BootTime;
 use ochre_engine::session::Wait;
 use ochre_engine::state::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
@@ -18,20 +19,20 @@ impl EventLoop {
         // The wake-up request comes before the tests, so that no rise of the commit offset is missed.
         self.engine.group.wake_on_commit(self.worker.index);
         let mut held = std::mem::take(&mut self.io.held);
-        held.retain(|index| self.release(*index, flushed));
+        let now = self.engine.host.boot_time();
+        held.retain(|index| self.release(*index, now, flushed));
         self.io.held = held;
     }
 
     /// Returns whether the connection still has held output.
-    fn release(&mut self, index: usize, flushed: &FlushAttempted) -> bool {
+    fn release(&mut self, index: usize, now: BootTime, flushed: &FlushAttempted) -> bool {
         // A connection that is away is listed again when it returns.
         let Some(connection) = self.io.connections.here(index) else { return false };
         let session = &mut connection.session;
-        let now_ms = self.worker.now.steady_ms;
         let timeout_ms = self.worker.runtime.settings.sync_timeout_ms;
         let before = session.held.sendable_bytes();
         let outcome =
-            session.held.release(&self.engine.log, connection.output.pending(), now_ms, timeout_ms);
+            session.held.release(&self.engine.log, connection.output.pending(), now, timeout_ms);
         connection.is_listed_as_held = outcome == Outcome::Waiting;
         if outcome == Outcome::Unknown {
             let addr = &session.info.addr;

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
 use ochre_engine::state::clients::{
-    ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB, FLAG_REPLICA, FLAG_SLOT_IMPORT,
+    ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB, FLAG_REPLICA, FLAG_SLOT_IMPORT, FLAG_UNPROVEN,
 };
 use ochre_engine::state::mailbox::Message;
 
@@ -30,6 +30,8 @@ const GROWTH: i64 = 64 << 10;
 const POLL_INTERVAL_MS: i64 = 100;
 /// Idle seconds before a client's spare buffers are freed. Redis and Valkey use 2 to 5 seconds.
 const IDLE_S: i64 = 5;
+/// Seconds in which a connection beyond `maxclients` must prove to be a member's or a sentinel's.
+const PROOF_S: i64 = 1;
 
 /// An event loop's total client memory, and the time of its last limit check.
 #[derive(Debug, Default)]
@@ -84,11 +86,16 @@ impl EventLoop {
         } else {
             CLASS_NORMAL
         };
-        let limit = &self.worker.runtime.settings.output_limits[class];
+        let mut limit = self.worker.runtime.settings.output_limits[class];
+        if class == CLASS_REPLICA {
+            // The buffer holds only the next chunk. `feed` applies this limit to the replica's lag.
+            limit.hard_bytes = 0;
+        }
+
         let pending = connection.output.pending() as u64;
         connection.session.info.output_bytes.store(pending, Ordering::Relaxed);
         let now = self.worker.now.steady_ms / 1000;
-        let over = is_over(limit, pending, &mut connection.over_soft_since, now);
+        let over = is_over(&limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
             crate::process::log::warning(&format!(
@@ -202,6 +209,13 @@ impl EventLoop {
 
             let Some(connection) = self.io.connections.here(index) else { continue };
             let session = &connection.session;
+            if session.info.has_flag(FLAG_UNPROVEN) && now - session.info.created > PROOF_S {
+                connection.output.buffer().extend_from_slice(super::accept::TOO_MANY);
+                self.flush(index);
+                self.close(index);
+                continue;
+            }
+
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
             let waits = session.is_waiting() || session.monitor;
             if timeout > 0 && idle > timeout && !waits {

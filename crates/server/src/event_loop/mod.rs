@@ -45,7 +45,7 @@ use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::Wait;
-use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::state::clients::{ClientInfo, FLAG_UNPROVEN};
 use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
@@ -614,6 +614,9 @@ impl EventLoop {
         let session = &mut connection.session;
         if let Some(at) = connection.handshake_until.or_else(|| session.blocked()?.deadline) {
             self.io.timers.remove(&(at, session.id()));
+        }
+        if session.info.has_flag(FLAG_UNPROVEN) {
+            self.engine.stats(self.worker.index).rejected_connections += 1;
         }
         delivery::disconnect(self.engine, session, self.worker.now.steady_ms / 1000);
         self.own_inbox().left();

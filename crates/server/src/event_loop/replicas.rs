@@ -12,8 +12,7 @@
 use std::io::Read;
 use std::sync::atomic::Ordering;
 
-use ochre_config::special::CLASS_REPLICA;
-use ochre_engine::actions::{group, history, replication, restart};
+use ochre_engine::actions::{backlog, group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{FeedSource, ReplicaState};
 use ochre_engine::state::mailbox::{Form, Snapshot};
@@ -129,13 +128,6 @@ impl EventLoop {
 
     /// Fills and flushes one replica's output. Returns true if more data can be sent immediately.
     fn feed(&mut self, index: usize) -> bool {
-        // Never disconnect for a lag that the backlog covers: the replica would reconnect and
-        // request the same data.
-        let settings = &self.worker.runtime.settings;
-        let limit = match settings.output_limits[CLASS_REPLICA].hard_bytes {
-            0 => 0,
-            bytes => bytes.max(settings.backlog_bytes),
-        };
         let epoch = self.engine.history.epoch();
         let now_ms = self.worker.now.steady_ms;
 
@@ -149,7 +141,7 @@ impl EventLoop {
                 self.close(index);
                 return false;
             }
-            if self.cut_off_when_behind(index, limit) {
+            if self.cut_off_when_behind(index) {
                 return false;
             }
 
@@ -185,7 +177,7 @@ impl EventLoop {
 
     /// Disconnects a replica that lags too far while the log cannot be sent to it. Returns true if
     /// it did.
-    fn cut_off_when_behind(&mut self, index: usize, limit: u64) -> bool {
+    fn cut_off_when_behind(&mut self, index: usize) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(state) = &connection.session.replica else { return false };
         let waits = match state.feed_source {
@@ -195,10 +187,13 @@ impl EventLoop {
                 true
             }
         };
-        let behind = self.engine.log.end().saturating_sub(state.offset);
-        if limit == 0 || !waits || behind <= limit {
+        let settings = &self.worker.runtime.settings;
+        let is_in_group = connection.session.replconf_options.grant.is_some();
+        if !waits || !backlog::is_too_far_behind(self.engine, settings, state.offset, is_in_group) {
             return false;
         }
+
+        let behind = self.engine.log.end().saturating_sub(state.offset);
         log::warning(&format!(
             "Disconnecting replica {}: it is {behind} bytes behind, above \
              client-output-buffer-limit. Raise the replica limit if this recurs.",

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ochre_base::clock::{BootTime, Millis};
 use ochre_config::Settings;
-use ochre_engine::actions::{group, membership};
+use ochre_engine::actions::{backlog, group, membership};
 use ochre_engine::cluster::group::SlotKeeper;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::group::config_of;
@@ -123,6 +123,7 @@ impl Driver {
         let replicas =
             membership::connected_replicas(engine, |ip| own_address(engine, self.services, ip));
         group::with(engine, |machine| machine.tick(&replicas));
+        backlog::retain_for_members(engine);
         self.update_links();
         self.start_slot_keeper();
         membership::stop_writing(engine);

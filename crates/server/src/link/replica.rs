@@ -569,7 +569,13 @@ impl PrimaryConnection<'_> {
         let divergence = engine.primary_link.divergence();
         let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
         let synced = self.context.services.aof.synced().map(|synced| synced.min(applied));
-        Progress { applied, synced, has_diverged: divergence.is_some(), held: self.quorum_offset() }
+
+        // Input is progress only if nothing but the rest of a write keeps it from being acknowledged.
+        let held = self.quorum_offset();
+        let is_receiving = held == Some(end) && !self.is_paused();
+        let received =
+            is_receiving.then(|| engine.primary_link.view().received).filter(|it| *it > end);
+        Progress { applied, synced, has_diverged: divergence.is_some(), held, received }
     }
 
     /// Keeps the link to the primary alive until the safety copy allows dropping the old data.

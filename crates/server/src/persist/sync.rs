@@ -134,7 +134,7 @@ impl Rules {
             return Due::Nothing;
         };
         let left_ms = first_ms.saturating_add(self.delay_ms).saturating_sub(now_ms);
-        if left_ms > 0 && !enough {
+        if left_ms > 0 && !enough && !waiting.iter().any(|one| one.request.is_urgent) {
             return Due::Later(left_ms);
         }
         Due::Stream(waiting.iter().map(|replica| replica.request.client).collect())
@@ -154,7 +154,7 @@ impl Syncs {
         request: SyncRequest,
     ) -> io::Result<()> {
         let rules = Rules::of(engine);
-        if rules.is_diskless && request.takes_stream && rules.delay_ms > 0 {
+        if rules.is_diskless && request.takes_stream && rules.delay_ms > 0 && !request.is_urgent {
             log::notice("Delay next BGSAVE for diskless SYNC");
         }
 
@@ -423,6 +423,7 @@ mod tests {
             client,
             announces: true,
             takes_stream,
+            is_urgent: false,
             wants: Default::default(),
         };
         Waiting { request, since_ms }

@@ -4,6 +4,7 @@
 //! shortfall reduces `maxclients`. Excess clients then get an error reply instead of never being
 //! accepted.
 
+use ochre_engine::state::clients::RESERVED_CLIENTS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for stdio, the log, listeners and event loops. Redis also reserves 32.
@@ -15,15 +16,17 @@ const LOOPS_WITHIN: u64 = 5;
 pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
     let reserved = reserved(loops);
     let wanted = u64::from(maxclients) + reserved;
+    // The reserved connections of a group get descriptors too, if the system has them.
+    let ample = wanted + RESERVED_CLIENTS as u64;
     let limit = getrlimit(Resource::Nofile);
     let current = limit.current.unwrap_or(u64::MAX);
-    if current >= wanted {
+    if current >= ample {
         return Ok(());
     }
     let hard = limit.maximum.unwrap_or(u64::MAX);
-    let raised = Rlimit { current: Some(hard.min(wanted)), maximum: limit.maximum };
+    let raised = Rlimit { current: Some(hard.min(ample)), maximum: limit.maximum };
     let reached = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => hard.min(wanted),
+        Ok(()) => hard.min(ample),
         Err(_) => current,
     };
     if reached >= wanted {

@@ -16,8 +16,8 @@ use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::group;
 use crate::actions::failover::update_replicaof;
-use crate::actions::group::record_acks;
-use crate::actions::{history, replication, restart};
+use crate::actions::group::{record_acks, record_receipt};
+use crate::actions::{backlog, history, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
@@ -77,9 +77,11 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     // history never closes such a slot, so the replica needs the open slots of a snapshot.
     let has_stale_slot =
         cx.session.replconf_options.has_extra_open_slot && args[1] != lineage.current.id.as_bytes();
+    let is_in_group = cx.session.replconf_options.grant.is_some();
     if let Some(from) = from
         && !has_stale_slot
         && lineage.passes(args[1], from)
+        && !backlog::is_too_far_behind(engine, &cx.runtime().settings, from, is_in_group)
         && engine.log.pin_if_held(cx.session.id(), from)
     {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
@@ -211,6 +213,7 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
         client: cx.session.id(),
         announces,
         takes_stream: announced.eof,
+        is_urgent: announced.grant.is_some(),
         wants,
     };
 
@@ -322,6 +325,12 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 && let Some(link) = &state.replica.group_link
             {
                 record_acks(cx.engine, link.term, Some((link.handshake.status.id, offset)));
+            }
+            if let Some(offset) = value.strip_prefix(b"received=").and_then(parse_u64)
+                && let Some(state) = &cx.session.replica
+                && let Some(link) = &state.replica.group_link
+            {
+                record_receipt(cx.engine, link, offset);
             }
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 announced.lineage =

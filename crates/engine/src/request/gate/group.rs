@@ -1,17 +1,25 @@
-//! The gate's rule for synchronous replication (rules 3, 4, 6 and 20 of `docs/internals/sync.md`).
+//! The gate's rules for synchronous replication (rules 3, 4, 6, 20 and 23 to 28 of
+//! `docs/internals/sync.md`).
 //!
 //! A command on data runs only if this primary has a lease after the request has arrived. It then has
 //! every write that any client was told of before. The command marks its connection, so that its
 //! output waits until a majority has all that the command has seen.
 
+use ochre_acl::HELLO_CHANNEL;
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, Group};
 
-use super::checks::{any_command, refuse_if};
+use super::checks::{any_command, may_write, refuse_if};
 use super::{Request, Stop, Verdict};
 use crate::actions::group;
 use crate::context::Context;
+use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN};
 use crate::state::registry::{Row, Run};
+
+/// The uncommitted log above which writers wait, in bytes. A smaller backlog lowers it.
+const UNCOMMITTED_MAX: u64 = 1 << 20;
+/// The beginning of the name that a sentinel gives its connections.
+const SENTINEL_PREFIX: &str = "sentinel-";
 
 /// Whether a command can read or change keys or functions.
 #[inline]
@@ -21,6 +29,60 @@ fn uses_data(row: &Row) -> bool {
         || flags.intersects(Flags::WRITE | Flags::READONLY | Flags::RUNS_SCRIPT)
         || (row.spec.group == Group::Scripting && !flags.contains(Flags::ALLOW_BUSY))
         || (flags.contains(Flags::ALL_KEYS) && !flags.intersects(Flags::ADMIN | Flags::INSPECTS))
+}
+
+/// Makes a writer wait while too much of the log is uncommitted. The writer holds no lock yet.
+pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let Request { row, args, .. } = *request;
+    let queued_at_offset = cx.session.held.queued_at_offset.take();
+    let Some(leader_term) = &cx.worker.leader_term else { return Ok(()) };
+    let is_hello = || row.spec.flags.contains(Flags::PUBSUB) && args.get(1) == Some(&HELLO_CHANNEL);
+    if cx.worker.follows || !may_write(cx, row, args) || is_hello() {
+        return Ok(());
+    }
+
+    // Only earlier writes count, so a long pipeline cannot starve another client.
+    let end = cx.engine.log.end().min(queued_at_offset.unwrap_or(u64::MAX));
+    let bound = cx.runtime().settings.backlog_bytes.min(UNCOMMITTED_MAX);
+    let has_room = || end.saturating_sub(leader_term.uncommitted_from()) <= bound;
+    if has_room() {
+        return Ok(());
+    }
+
+    // The wake-up request comes before the second test, so that no commit is missed.
+    cx.engine.group.wake_on_commit(cx.worker.index);
+    if has_room() {
+        return Ok(());
+    }
+    cx.session.held.queued_at_offset = Some(end);
+    Err(if cx.worker.has_lease { Stop::Pause } else { without_lease(cx) })
+}
+
+/// Lets a connection beyond `maxclients` do nothing but prove that it is a member's or a sentinel's.
+pub(super) fn unproven(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let session = &cx.session;
+    let is_member =
+        session.info.has_flag(FLAG_GROUP_LINK) || session.replconf_options.group_status.is_some();
+    let may_fail_over = session.access.user().is_some_and(|user| user.may_change_primary());
+    if is_member || (is_sentinel(cx) && may_fail_over) {
+        session.info.set_flag(FLAG_UNPROVEN, false);
+        return Ok(());
+    }
+
+    let flags = request.row.spec.flags;
+    let is_greeting = flags.intersects(Flags::NO_AUTH | Flags::HEALTH_CHECK)
+        || flags.contains(Flags::ADMIN | Flags::ALLOW_BUSY | Flags::IN_STREAM)
+        || (request.row.spec.group == Group::Connection
+            && request
+                .args
+                .last()
+                .is_some_and(|name| name.starts_with(SENTINEL_PREFIX.as_bytes())));
+    cx.session.close_after_reply |= !is_greeting;
+    refuse_if(!is_greeting, "ERR max number of clients reached")
+}
+
+fn is_sentinel(cx: &Context<'_>) -> bool {
+    cx.session.info.names().name.starts_with(SENTINEL_PREFIX)
 }
 
 pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -71,7 +133,7 @@ fn other_command(cx: &mut Context<'_>, row: &Row) -> Verdict {
     cx.worker.is_output_held = cx.session.held.is_active();
     let looks_down = row.spec.flags.contains(Flags::HEALTH_CHECK)
         && !cx.worker.has_lease
-        && cx.session.info.names().name.starts_with("sentinel-")
+        && is_sentinel(cx)
         && group::with(cx.engine, |machine| machine.is_cut_off());
     refuse_if(looks_down, "NOSYNCREPLICAS No majority of its group answers this primary.")
 }

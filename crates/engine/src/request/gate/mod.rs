@@ -22,6 +22,7 @@ use ochre_keyspace::admission::{Obstacle, Refusal};
 use crate::actions::acl;
 use crate::actions::restart::is_yielding;
 use crate::context::Context;
+use crate::state::clients::FLAG_UNPROVEN;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
 use crate::worker::Source;
@@ -50,6 +51,7 @@ const STREAM_SCRIPT: Origins = 1 << 5;
 const RULES: &[Rule] = &[
     //   check                      applies to              armed while
     rule(checks::killed,            CLIENT,                 is_killed),
+    rule(group::unproven,           CLIENT,                 |cx| cx.session.info.has_flag(FLAG_UNPROVEN)),
     rule(checks::unread_output,     CLIENT,                 |cx| !cx.session.access.authenticated),
     form(checks::arity,             CLIENT | STREAM),
     form(checks::not_replicable,    STREAM),
@@ -81,6 +83,7 @@ const RULES: &[Rule] = &[
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
+    rule(group::back_pressure,      CLIENT,                 |cx| cx.worker.is_in_group),
     rule(group::majority,           CLIENT,                 |cx| cx.worker.is_in_group),
 ];
 

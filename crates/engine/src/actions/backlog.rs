@@ -1,0 +1,50 @@
+//! Decides how far a replica may fall behind, and how much log a group keeps for its members (rule 25 of
+//! `docs/internals/sync.md`).
+//!
+//! The limit is the hard `client-output-buffer-limit` of replicas. In a group, two parts of the log do
+//! not count: the uncommitted one, which back-pressure bounds, and one write of any size.
+
+use ochre_config::Settings;
+use ochre_config::special::CLASS_REPLICA;
+
+use super::group;
+use crate::engine::Engine;
+
+/// The group's pin in the log. Clients count up from 0, and slot migrations down from the end.
+const PIN: u64 = u64::MAX / 2;
+/// The log that is kept for members if replicas have no limit, in bytes.
+const RETAINED_MAX: u64 = 256 << 20;
+
+/// The bytes by which a replica may lag; `None` for any number. The backlog costs nothing extra.
+fn limit(settings: &Settings) -> Option<u64> {
+    let bytes = settings.output_limits[CLASS_REPLICA].hard_bytes;
+    (bytes > 0).then(|| bytes.max(settings.backlog_bytes))
+}
+
+/// The offset from which the lag of a group's node is measured.
+fn group_end(engine: &Engine) -> u64 {
+    let leader_term = engine.group.leader_term();
+    let end = leader_term.map_or_else(|| engine.log.end(), |it| it.uncommitted_from());
+    end.saturating_sub(engine.log.largest_record())
+}
+
+/// Whether a replica at `offset` is too far behind. It is then disconnected, and cannot resume there.
+pub fn is_too_far_behind(
+    engine: &Engine,
+    settings: &Settings,
+    offset: u64,
+    is_in_group: bool,
+) -> bool {
+    let end = if is_in_group { group_end(engine) } else { engine.log.end() };
+    limit(settings).is_some_and(|limit| end.saturating_sub(offset) > limit)
+}
+
+/// Keeps the log that a live member lacks, and releases the rest.
+pub fn retain_for_members(engine: &Engine) {
+    let Some(needed) = group::with(engine, |machine| machine.retain_from()) else {
+        return engine.log.unpin(PIN);
+    };
+
+    let limit = limit(&engine.settings()).unwrap_or(RETAINED_MAX);
+    engine.log.pin(PIN, needed.max(group_end(engine).saturating_sub(limit)));
+}
