@@ -284,7 +284,7 @@ impl Worker {
             expiry_now: self.expiry_now(),
             keeps_expired: self.keeps_expired(engine),
             is_replayed: self.is_replaying(),
-            databases: self.runtime.databases,
+            databases: self.writable_databases(),
             string_max: self.string_max(),
             no_touch: caller.no_touch | self.runtime.only_writes_touch,
             lazy_user_del: settings.lazyfree.user_del,
@@ -412,6 +412,17 @@ impl Worker {
         let now = engine.host.boot_time();
         let until = self.leader_term.as_ref().map(|it| it.lease_until.load(Ordering::SeqCst));
         self.has_lease = until.is_some_and(|until| now < until);
+    }
+
+    /// The number of databases that may get data. In a group, all members must have them.
+    #[inline]
+    pub(crate) fn writable_databases(&self) -> DbIndex {
+        match &self.leader_term {
+            Some(leader_term) if self.is_in_group => {
+                self.runtime.databases.min(leader_term.databases.load(Ordering::Relaxed))
+            }
+            _ => self.runtime.databases,
+        }
     }
 
     /// Whether this server is in a group that it does not lead, so that it must not change data.

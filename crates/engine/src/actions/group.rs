@@ -68,6 +68,7 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
         return Wake::All;
     };
     leader_term.progress_at.store(leadership.progress_at, SeqCst);
+    leader_term.databases.store(machine.common_databases(), SeqCst);
     let old_offset = leader_term.commit_offset.fetch_max(leadership.commit_offset, SeqCst);
     let old_lease = leader_term.lease_until.swap(leadership.lease_until, SeqCst);
     if old_lease <= now && now < leadership.lease_until {

@@ -56,6 +56,7 @@ pub fn switch_off(engine: &Engine) {
         }
         engine.loading.set_incomplete(false);
         end_group(engine);
+        super::replication::accept_divergence(engine);
     }
 
     engine.group.on.store(false, Release);

@@ -24,25 +24,14 @@ pub fn promote(engine: &'static Engine) {
         }
         engine.loading.set_incomplete(false);
         membership::end_group(engine);
+        accept_divergence(engine);
     }
 
-    let settings = &engine.settings();
-    let divergence = engine.primary_link.end_divergence();
-    if let Some(divergence) = &divergence {
-        // The other replicas have other data at the same offsets, so none may go on from there.
-        history::forget(engine);
-        let reason = &divergence.reason;
-        engine
-            .host
-            .log(&format!("This new primary lacks writes of its old one. The first: {reason}"));
-    }
-
-    // The AOF lacks the writes of a writable replica's clients, and has commands that failed.
+    // The AOF lacks the writes of a writable replica's clients.
     let was_writable = engine.primary_link.was_writable.swap(false, Ordering::Relaxed);
-    let is_behind = settings.append_only
-        && (was_writable || !settings.replica.read_only || divergence.is_some());
-    engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
-    engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
+    if was_writable || !engine.settings().replica.read_only {
+        outdate_aof(engine);
+    }
 
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
@@ -54,6 +43,27 @@ pub fn promote(engine: &'static Engine) {
                 "This server is a primary now, but it could not save its data. It may refuse writes until a save \
                  succeeds: look at rdb_last_bgsave_status and aof_last_write_status in INFO persistence",
             );
+    }
+}
+
+/// Makes the data of a new primary the truth, although it may lack a write. No command runs.
+pub(super) fn accept_divergence(engine: &Engine) {
+    let Some(divergence) = engine.primary_link.end_divergence() else { return };
+
+    // The other replicas have other data at the same offsets, so none may go on from there.
+    history::forget(engine);
+    let reason = &divergence.reason;
+    engine.host.log(&format!("This new primary lacks writes of its old one. The first: {reason}"));
+
+    // The AOF has the commands that failed.
+    outdate_aof(engine);
+}
+
+/// Schedules a rewrite of an AOF that does not lead to the present data.
+fn outdate_aof(engine: &Engine) {
+    if engine.settings().append_only {
+        engine.saves.change(|state| state.rewrite_scheduled = true);
+        engine.saves.aof_gaps.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -103,11 +103,18 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         && (refused || settings.replica.read_only || engine.group.is_on());
     let divergence = || Divergence { offset: engine.log.end(), reason: line };
     if is_replica && is_lost && engine.primary_link.diverge(divergence()) {
-        group::with(engine, Machine::lose_position);
-        engine.host.log(
+        group::with(engine, Machine::diverge);
+        let is_member = engine.group.has_group_data();
+        if is_member && is_primarys {
+            cx.worker.replay_outcome.refusal.get_or_insert(text);
+        }
+
+        engine.host.log(if is_member {
+            "This member lacks a write of its group. It applies nothing more, and fetches a snapshot."
+        } else {
             "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
-             does not count it, and it ranks last in a failover.",
-        );
+             does not count it, and it ranks last in a failover."
+        });
         trace::emit(|| Trace::Diverged);
     }
 }

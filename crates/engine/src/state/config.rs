@@ -55,6 +55,13 @@ pub struct RuntimeConfig {
     pub notable_bytes: u64,
 }
 
+/// The number of databases.
+pub(crate) fn databases_of(settings: &Settings) -> DbIndex {
+    let count =
+        if settings.cluster.enabled { settings.cluster.databases } else { settings.databases };
+    count.min(u32::from(DbIndex::MAX)) as DbIndex
+}
+
 impl RuntimeConfig {
     /// Derives the runtime configuration from `settings`.
     pub fn of(settings: Settings) -> Self {
@@ -84,12 +91,7 @@ impl RuntimeConfig {
                 hll_sparse_max_bytes: count(encodings.hll_sparse_bytes),
                 modules: settings.modules,
             },
-            databases: if settings.cluster.enabled {
-                settings.cluster.databases
-            } else {
-                settings.databases
-            }
-            .min(u32::from(DbIndex::MAX)) as DbIndex,
+            databases: databases_of(&settings),
             string_max: count(settings.proto_max_bulk_len),
             reply_max: match settings.output_limits[CLASS_NORMAL].hard_bytes {
                 0 => usize::MAX,

@@ -13,9 +13,11 @@ use std::time::Duration;
 use ochre_cluster::SlotSet;
 use ochre_cluster::output::PubSub;
 use ochre_config::Settings;
+use ochre_config::snapshot::AppendSync;
 use ochre_os::sync::{Condvar, Mutex};
 use ochre_replication::group::{Config, Machine, Membership};
 
+use super::config::databases_of;
 use super::leader_term::{CommitPoint, LeaderTerm};
 
 /// This server's part in synchronous replication.
@@ -46,7 +48,12 @@ pub(crate) struct HeldMessage {
 
 /// The directives that the group's state machine uses.
 pub fn config_of(settings: &Settings) -> Config {
-    Config { min_sync_replicas: settings.sync_replicas, timeout_ms: settings.sync_timeout_ms }
+    Config {
+        min_sync_replicas: settings.sync_replicas,
+        timeout_ms: settings.sync_timeout_ms,
+        databases: databases_of(settings),
+        is_durable: settings.append_only && settings.append_sync == AppendSync::Always,
+    }
 }
 
 impl Group {

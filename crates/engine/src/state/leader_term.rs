@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Release, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
 use ochre_base::clock::{AtomicBootTime, BootTime, Millis};
 use ochre_base::slot::SLOTS;
@@ -33,6 +33,8 @@ pub struct LeaderTerm {
     pub(crate) progress_at: AtomicBootTime,
     /// A majority has the log up to this offset.
     pub(crate) commit_offset: AtomicU64,
+    /// The number of databases that all members have.
+    pub(crate) databases: AtomicU16,
     /// The end of the lease.
     pub(crate) lease_until: AtomicBootTime,
     /// The commit offset will not rise any more.
@@ -49,6 +51,7 @@ impl LeaderTerm {
         Self {
             term,
             start_offset,
+            databases: u16::MAX.into(),
             progress_at: AtomicBootTime::new(BootTime::LONG_AGO),
             commit_offset: 0.into(),
             lease_until: AtomicBootTime::new(BootTime::LONG_AGO),

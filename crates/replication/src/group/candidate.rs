@@ -1,7 +1,10 @@
-//! The candidate: elections, catching up, and the bootstrap of a new group (rules 8, 10, 11 and 17).
+//! The candidate: elections, catching up, and the bootstrap of a new group (rules 8, 10, 11, 17 and 24).
 //!
 //! A vote counts once the candidate has at least the voter's position. Each committed write is on a
 //! quorum, and two quorums share a node. So the winner has all committed writes.
+//!
+//! That shared node may have lost writes unnoticed, if it has crashed on a faulty disk. So a candidate
+//! that needs an unclean vote first waits for all members, and copies from the most advanced one.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use super::message::VOTERS_MAX;
 use super::peers::{Peer, SILENT_MS};
 use super::{
     Address, ConnectedReplica, Machine, Member, Membership, NodeId, Position, RequestKind,
-    Response, Role,
+    Response, Role, Status,
 };
 
 /// The shortest back-off after a lost election.
@@ -25,16 +28,36 @@ pub(super) struct Candidate {
     /// The term of the election; 0 until it starts. It becomes the current term only with the win.
     pub(super) term: u64,
     starts_at: BootTime,
-    /// The position of each node at its vote.
-    pub(super) votes: BTreeMap<NodeId, Position>,
+    pub(super) votes: BTreeMap<NodeId, Vote>,
+    /// The end of the wait for all members. It is set once a quorum has voted.
+    waits_until: Option<BootTime>,
     /// The node that the candidate catches up from.
     source: Option<Address>,
+}
+
+/// The state of a node at its vote.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Vote {
+    /// The position that the candidate must reach.
+    position: Position,
+    is_unclean: bool,
+}
+
+impl Vote {
+    fn of(voter: Status) -> Self {
+        let mut position = voter.position.max(voter.acknowledged);
+        plant!(VoteUnknown, position = voter.position);
+        Self { position, is_unclean: voter.is_unclean }
+    }
 }
 
 impl Candidate {
     pub(super) fn vote_request(&self) -> RequestKind {
         let voters = self.votes.keys().copied().collect();
-        RequestKind::Vote { is_catching_up: self.source.is_some(), voters }
+        RequestKind::Vote {
+            is_catching_up: self.source.is_some() || self.waits_until.is_some(),
+            voters,
+        }
     }
 }
 
@@ -64,6 +87,20 @@ impl Machine {
             self.start_election();
         }
         self.set_source(source);
+        self.time_wait_for_members();
+    }
+
+    /// Begins the wait for all members when a quorum has voted.
+    fn time_wait_for_members(&mut self) {
+        let (Role::Candidate(candidate), Some(membership)) = (&self.role, &self.membership) else {
+            return;
+        };
+        let has_quorum = membership.has_quorum(|it| self.counted_vote(candidate, it).is_some());
+
+        let until = self.facts.now + self.config.member_timeout_ms();
+        if let Role::Candidate(candidate) = &mut self.role {
+            candidate.waits_until = has_quorum.then(|| candidate.waits_until.unwrap_or(until));
+        }
     }
 
     /// Whether this node may start an election. A server that was started on a backup has a membership
@@ -109,7 +146,7 @@ impl Machine {
         let voter = response.status;
         if response.is_granted && candidate.votes.len() < VOTERS_MAX {
             // A repeated vote covers the voter's acknowledgements as well as the first one.
-            let is_new = candidate.votes.insert(voter.id, voter.position).is_none();
+            let is_new = candidate.votes.insert(voter.id, Vote::of(voter)).is_none();
             if is_new {
                 self.version += 1;
             }
@@ -131,8 +168,7 @@ impl Machine {
             return candidate.source.clone();
         }
 
-        if self.membership.as_ref().is_some_and(|membership| self.has_quorum(candidate, membership))
-        {
+        if self.membership.as_ref().is_some_and(|it| self.has_certain_quorum(candidate, it)) {
             return None;
         }
 
@@ -159,7 +195,8 @@ impl Machine {
 
         // Data without a membership may be newer than the peer's group, if that group has ended.
         let may_replace = self.membership.is_some() || peer.has_our_writes;
-        (may_replace && !self.has_reached(status.position)).then_some(status.position)
+        let is_enough = status.position >= self.me.acknowledged;
+        (may_replace && is_enough && !self.has_reached(status.position)).then_some(status.position)
     }
 
     pub(super) fn is_recent(&self, time: BootTime) -> bool {
@@ -173,13 +210,43 @@ impl Machine {
         self.position() >= position
     }
 
-    /// Whether a quorum has voted for this node, and this node has their data.
-    fn has_quorum(&self, candidate: &Candidate, membership: &Membership) -> bool {
-        let counts = |member: &Member| {
-            member.id == self.me.id
-                || candidate.votes.get(&member.id).is_some_and(|it| self.has_reached(*it))
+    /// The vote of a member, if this node has reached its position.
+    fn counted_vote(&self, candidate: &Candidate, member: &Member) -> Option<Vote> {
+        let vote = if member.id == self.me.id {
+            Vote::of(self.status()?)
+        } else {
+            *candidate.votes.get(&member.id)?
         };
-        self.position().is_known() && membership.has_quorum(counts)
+        (self.position().is_known() && self.has_reached(vote.position)).then_some(vote)
+    }
+
+    /// Whether the votes prove that this node has all committed writes, even if a disk has lost some.
+    fn has_certain_quorum(&self, candidate: &Candidate, membership: &Membership) -> bool {
+        let vote = |member: &Member| self.counted_vote(candidate, member);
+        // In the middle of a replacement, a write may be on a node that this membership lacks.
+        let have_all_voted = membership.members.len() >= self.config.members()
+            && membership.members.iter().all(|member| vote(member).is_some());
+        have_all_voted || membership.has_quorum(|it| vote(it).is_some_and(|vote| !vote.is_unclean))
+    }
+
+    /// Whether a quorum has voted, the wait for the other members is over, and none offers more data.
+    fn has_waited_out(&self, candidate: &Candidate, membership: &Membership) -> bool {
+        candidate.waits_until.is_some_and(|until| self.facts.now >= until)
+            && membership.has_quorum(|member| self.counted_vote(candidate, member).is_some())
+            && self.choose_source(candidate).is_none()
+    }
+
+    /// Reports it if the winning candidate has had to trust an unclean vote.
+    pub(super) fn log_uncertain_win(&mut self, membership: &Membership) {
+        if let Role::Candidate(candidate) = &self.role
+            && self.membership.is_some()
+            && !self.has_certain_quorum(candidate, membership)
+        {
+            let text = "Not all members have voted within sync-timeout. This primary trusts the disk \
+                        of a member that has crashed.";
+            self.log_lines.push(text.to_owned());
+            trace::emit(|| Trace::UncleanWaitExpired);
+        }
     }
 
     /// The first entry of the new term, if the election is won. It changes no member, and serves as
@@ -196,7 +263,12 @@ impl Machine {
         }
 
         // A catch-up may still bring another membership, and only the newest one defines the quorum.
-        if candidate.source.is_some() || !self.has_quorum(candidate, membership) {
+        if candidate.source.is_some() {
+            return None;
+        }
+        if !self.has_certain_quorum(candidate, membership)
+            && !self.has_waited_out(candidate, membership)
+        {
             return None;
         }
 

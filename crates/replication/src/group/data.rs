@@ -1,7 +1,7 @@
-//! A node's ID, and the changes of its data (rules 13 to 15).
+//! A node's ID, and the changes of its data (rules 13 to 15, and 23).
 //!
-//! Under one ID the position never goes down. So whatever may lose data ends the ID, and the group
-//! treats the node as a learner.
+//! An ID answers for all that it has acknowledged. A node that may have lost data, and does not know how
+//! much it has acknowledged, ends its ID. The group then treats it as a learner.
 
 use ochre_base::plant;
 use ochre_base::rng::Rng;
@@ -10,7 +10,12 @@ use ochre_base::trace::{self, Trace};
 use super::{Identity, Machine, Membership, NodeId, Position, Role, Status};
 
 pub(super) fn new_identity(rng: &mut Rng) -> Identity {
-    Identity { id: NodeId(rng.next_u64()), current_term: 0, acknowledged: Position::default() }
+    Identity {
+        id: NodeId(rng.next_u64()),
+        current_term: 0,
+        acknowledged: Position::default(),
+        is_unclean: false,
+    }
 }
 
 impl Machine {
@@ -24,10 +29,14 @@ impl Machine {
     /// Begins to take part, after the files are loaded. `stored` is the identity of the previous
     /// process, if the node may keep it.
     pub fn start(&mut self, stored: Option<Identity>) {
-        debug_assert!(stored.is_none_or(|stored| self.may_keep(&stored)));
+        debug_assert!(stored.is_none_or(|stored| self.is_diverged || self.may_keep(&stored)));
 
         let position = self.position();
         self.me = stored.unwrap_or(self.me);
+        if self.me.is_unclean {
+            // The previous process may have acknowledged all that it has stored.
+            self.me.acknowledged = self.me.acknowledged.max(position);
+        }
         plant!(ForgetVote, self.me.current_term = 0);
         self.raise_term(position.term);
         self.is_running = true;
@@ -70,6 +79,10 @@ impl Machine {
             group: self.membership.as_ref().map(|membership| membership.group),
             position: self.position(),
             incarnation: self.incarnation,
+            acknowledged: self.me.acknowledged,
+            is_unclean: self.me.is_unclean,
+            databases: self.config.databases,
+            is_durable: self.config.is_durable,
         })
     }
 
@@ -81,7 +94,9 @@ impl Machine {
     /// The position of the data.
     pub fn position(&self) -> Position {
         match &self.membership {
-            Some(membership) if !self.is_loading => membership.position(self.facts.offset),
+            Some(membership) if !self.is_loading && !self.is_diverged => {
+                membership.position(self.facts.offset)
+            }
             _ => Position::default(),
         }
     }
@@ -94,7 +109,10 @@ impl Machine {
 
         match &self.membership {
             Some(membership) => self.raise_term(membership.term),
-            None if had_membership => self.renew_id(),
+            None if had_membership => {
+                self.is_diverged = false;
+                self.renew_id();
+            }
             None => {}
         }
     }
@@ -112,7 +130,7 @@ impl Machine {
             && let Some(ours) = &self.membership
         {
             let Some(theirs) = membership.filter(|it| it.group == ours.group) else { return false };
-            let mut is_older = theirs.position(offset) < self.position();
+            let mut is_older = theirs.position(offset) < self.position().max(self.me.acknowledged);
             plant!(OlderSnapshot, is_older = false);
             if is_older {
                 return false;
@@ -127,9 +145,29 @@ impl Machine {
     pub fn end_load(&mut self, is_complete: bool) {
         self.is_loading = false;
         self.version += 1;
+        self.is_diverged = false;
         if !is_complete {
-            self.lose_position();
+            self.diverge();
         }
+    }
+
+    /// Takes note that a write or a snapshot of the group has failed on this node.
+    ///
+    /// The node keeps its ID, because it knows what it has acknowledged. Its vote demands that position.
+    /// Until it has loaded a snapshot, it acknowledges nothing, cannot lead, and gives no data.
+    pub fn diverge(&mut self) {
+        if self.config.min_sync_replicas == 0 || self.membership.is_none() {
+            return self.lose_position();
+        }
+
+        self.step_down("it lacks a write");
+        self.is_diverged = true;
+        self.version += 1;
+    }
+
+    /// Whether the node waits for a snapshot after [`Machine::diverge`].
+    pub fn is_diverged(&self) -> bool {
+        self.is_diverged && self.config.min_sync_replicas > 0
     }
 
     /// Takes note that the data may no longer be a prefix of a leader's log. During a full

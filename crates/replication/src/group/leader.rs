@@ -147,6 +147,7 @@ impl Machine {
     pub fn appended(&mut self, membership: Membership, offset: u64) {
         let now = self.facts.now;
         let term = membership.term;
+        self.log_uncertain_win(&membership);
         self.facts.offset = offset;
 
         if let Role::Leader(leader) = &mut self.role {
@@ -209,6 +210,11 @@ impl Machine {
     pub fn committed_membership(&self) -> Option<&Membership> {
         let Role::Leader(leader) = &self.role else { return None };
         if leader.has_pending_change() { None } else { self.membership.as_ref() }
+    }
+
+    /// The number of databases that all members have, as far as they have answered.
+    pub fn common_databases(&self) -> u16 {
+        self.member_statuses().map(|status| status.databases).fold(self.config.databases, u16::min)
     }
 
     /// Whether this node leads, and knows that no other node does.
@@ -316,6 +322,7 @@ impl Machine {
         if leader.commit_offset == 0 {
             return;
         }
+        self.me.is_unclean &= self.me.acknowledged.term < leader.term;
         leader.renew_lease(membership, self.me.id, now, self.config.member_timeout_ms());
 
         // A learner's target moves in steps, so that it can be reached under constant writes.

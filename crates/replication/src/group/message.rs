@@ -33,6 +33,14 @@ pub struct Status {
     pub position: Position,
     /// The random number of the process. It tells two holders of one ID apart.
     pub incarnation: u64,
+    /// See [`Identity::acknowledged`]. Only a diverged node has less data than that.
+    pub acknowledged: Position,
+    /// See [`Identity::is_unclean`].
+    pub is_unclean: bool,
+    /// The node's number of databases.
+    pub databases: u16,
+    /// The node keeps its ID over a crash.
+    pub is_durable: bool,
 }
 
 impl Status {
@@ -46,6 +54,10 @@ impl Status {
             group: NodeId::parse(fields.next()?),
             position: Position::parse(fields.next()?)?,
             incarnation: fields.next()?.parse().ok()?,
+            acknowledged: Position::parse(fields.next()?)?,
+            is_unclean: fields.next()?.parse().ok()?,
+            databases: fields.next()?.parse().ok()?,
+            is_durable: fields.next()?.parse().ok()?,
         })
     }
 }
@@ -55,7 +67,9 @@ impl fmt::Display for Status {
         let Self { id, min_sync_replicas, current_term, group, position, .. } = self;
         let group = group.map(|group| group.to_string()).unwrap_or_default();
         write!(f, "{id},{min_sync_replicas},{current_term},{group},{position}")?;
-        write!(f, ",{}", self.incarnation)
+
+        let Self { incarnation, acknowledged, is_unclean, databases, is_durable, .. } = self;
+        write!(f, ",{incarnation},{acknowledged},{is_unclean},{databases},{is_durable}")
     }
 }
 
@@ -76,7 +90,8 @@ pub struct Request {
 pub enum RequestKind {
     /// Asks for a vote.
     Vote {
-        /// The candidate is catching up, and asks the receiver to vote for no other node meanwhile.
+        /// The candidate is catching up, or waits for all members. The receiver should vote for no
+        /// other node meanwhile.
         is_catching_up: bool,
         /// The nodes that have voted in this term already.
         voters: Vec<NodeId>,
@@ -196,22 +211,26 @@ pub struct Identity {
     pub current_term: u64,
     /// The highest position that the node has acknowledged under this ID.
     pub acknowledged: Position,
+    /// The node has crashed, and has not caught up since. If its disk has lost the end of the log, the
+    /// node cannot know that.
+    pub is_unclean: bool,
 }
 
 impl Identity {
-    /// Reads `ID,TERM,POSITION`.
+    /// Reads `ID,TERM,POSITION,UNCLEAN`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(',');
         Some(Self {
             id: NodeId::parse(fields.next()?)?,
             current_term: parse_term(fields.next()?)?,
             acknowledged: Position::parse(fields.next()?)?,
+            is_unclean: fields.next() == Some("true"),
         })
     }
 }
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{},{}", self.id, self.current_term, self.acknowledged)
+        write!(f, "{},{},{},{}", self.id, self.current_term, self.acknowledged, self.is_unclean)
     }
 }

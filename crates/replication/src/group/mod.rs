@@ -32,8 +32,8 @@
 //! - A node needs no disk. One that may have lost a vote or data takes a new ID, and rejoins as a learner.
 //! - Heartbeats have a connection of their own, and carry no entries. They renew the leader's lease.
 //!
-//! **Invariants.** A term has one leader. Under one ID, neither the current term nor the position goes
-//! down. Time only limits leases and decides when to try again, so no write depends on a clock.
+//! **Invariants.** A term has one leader. Under one ID, neither the current term nor the acknowledged position
+//! goes down. Time only limits leases and decides when to try again, so no write depends on a clock.
 //!
 //! The caller passes fresh [`Facts`] to [`Machine::observe`] before each step, and calls
 //! [`Machine::check_invariants`] after it. `docs/internals/sync.md` has the numbered rules, and
@@ -82,6 +82,10 @@ pub struct Config {
     pub min_sync_replicas: usize,
     /// `sync-timeout`, in milliseconds.
     pub timeout_ms: Millis,
+    /// The number of databases.
+    pub databases: u16,
+    /// `appendfsync always` is in force, so the node keeps its ID over a crash.
+    pub is_durable: bool,
 }
 
 impl Config {
@@ -132,6 +136,8 @@ pub struct Machine {
     is_running: bool,
     /// A full synchronization has dropped the data, and has not replaced it yet.
     is_loading: bool,
+    /// See [`Machine::diverge`].
+    is_diverged: bool,
     role: Role,
     /// A node of the live group has followed this process, or has asked to.
     is_known_to_group: bool,
@@ -163,6 +169,7 @@ impl Machine {
             membership: None,
             is_running: false,
             is_loading: false,
+            is_diverged: false,
             role: Role::Follower,
             is_known_to_group: false,
             voter: Voter::default(),

@@ -198,6 +198,14 @@ impl Machine {
         self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
     }
 
+    /// The newest status of each member that has one, including this node.
+    pub(super) fn member_statuses(&self) -> impl Iterator<Item = Status> {
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
+        members.filter_map(|member| {
+            if member.id == self.me.id { self.status() } else { self.peer_of(member.id)?.status }
+        })
+    }
+
     /// Adds the peers that are needed, and forgets those that are not.
     pub(super) fn tick_peers(&mut self, replicas: &[ConnectedReplica]) {
         if matches!(self.role, Role::Follower) {

@@ -63,6 +63,8 @@ struct World {
     blocked: Vec<[usize; 2]>,
     stalled: Vec<[usize; 2]>,
     entries: usize,
+    /// The number of writes that may still fail on a replica.
+    divergences: u64,
     /// The longest log that a leader has committed.
     committed: Vec<Entry>,
     led_terms: Vec<u64>,
@@ -95,6 +97,7 @@ impl World {
         let config = Config {
             min_sync_replicas: if seed.is_multiple_of(8) { 2 } else { 1 },
             timeout_ms: 900,
+            ..Config::default()
         };
         let mut nodes = Vec::new();
         for index in 0..config.members() + rng.below(3) as usize {
@@ -120,6 +123,7 @@ impl World {
             blocked: Vec::new(),
             stalled: Vec::new(),
             entries: 0,
+            divergences: if seed.is_multiple_of(3) { 10 } else { 0 },
             committed: Vec::new(),
             led_terms: Vec::new(),
             highest_terms: BTreeMap::new(),
@@ -227,7 +231,11 @@ impl World {
         if self.stalled.contains(&[to, at]) {
             return None;
         }
-        if !is_prefix(&self.nodes[at].log, &self.nodes[to].log) || self.below(200) == 0 {
+        let is_diverged = self.machine(at).is_diverged();
+        if is_diverged
+            || !is_prefix(&self.nodes[at].log, &self.nodes[to].log)
+            || self.below(200) == 0
+        {
             // A snapshot may have been taken some time ago.
             let cut = theirs.saturating_sub(self.below(3));
             let snapshot = self.nodes[to].log[..cut].to_vec();
@@ -238,6 +246,12 @@ impl World {
             return None;
         }
         if theirs > ours {
+            if self.divergences > 0 && ours > 0 && self.below(50) == 0 {
+                self.divergences -= 1;
+                self.machine(at).diverge();
+                self.nodes[at].epoch += 1;
+                return None;
+            }
             let end = theirs - self.below(theirs - ours);
             let entries = self.nodes[to].log[ours..end].to_vec();
             self.machine(at).adopt(membership_of(&entries));
@@ -289,7 +303,9 @@ impl World {
 
     /// Restarts a node with the first `kept` entries of its log.
     fn restart(&mut self, at: usize, kept: usize) {
+        let is_unclean = self.below(4) == 0;
         let stored = self.machine(at).retire();
+        let stored = stored.map(|it| Identity { is_unclean: it.is_unclean || is_unclean, ..it });
         let node = &mut self.nodes[at];
         node.log.truncate(kept);
         node.link = None;
@@ -358,7 +374,7 @@ impl World {
         let earlier = self.highest_terms.insert(me.id, me.current_term);
         require(earlier <= Some(me.current_term), "an ID has forgotten a vote")?;
         require(
-            machine.is_loading || machine.position() >= me.acknowledged,
+            machine.is_loading || machine.is_diverged || machine.position() >= me.acknowledged,
             "an ID has lost data",
         )?;
         let Some(leadership) = machine.leadership() else { return Ok(()) };
@@ -385,7 +401,12 @@ impl World {
             }
         }
         let newest = self.nodes.iter().map(|it| &it.machine).max_by_key(|it| it.position());
-        let is_alive = |member: &Member| self.nodes.iter().any(|it| it.machine.me.id == member.id);
+        // No node may have the data that a diverged member has acknowledged.
+        let highest = newest.map(Machine::position).filter(|it| it.is_known());
+        let is_alive = |member: &Member| {
+            let mut all = self.nodes.iter().map(|it| it.machine.me);
+            all.any(|it| it.id == member.id && Some(it.acknowledged) <= highest)
+        };
         let has_quorum =
             newest.and_then(Machine::membership).is_some_and(|it| it.has_quorum(is_alive));
         require(!has_quorum, "a majority does not recover")
@@ -429,7 +450,7 @@ fn random_histories_find_each_planted_bug() {
         "VoteTwice",
         "NoCatchUp",
         "OlderSnapshot",
-        "VoteEmpty",
+        "VoteUnknown",
         "KeepId",
         "ForgetVote",
         "SwapAtOnce",

@@ -25,6 +25,8 @@ pub(super) struct Voter {
     pub(super) link_term: u64,
     /// The highest term of a heartbeat so far.
     heartbeat_term: u64,
+    /// The position in the first heartbeat that this process has got. It covers all earlier writes.
+    first_heartbeat: Option<Position>,
     /// A leader that this replica has yet to connect to.
     new_leader: Option<Address>,
     /// The last heartbeat has said that the group needs no further node.
@@ -43,6 +45,7 @@ impl Voter {
         self.voted_for = None;
         self.link_term = 0;
         self.heartbeat_term = 0;
+        self.first_heartbeat = None;
     }
 
     /// Stops supporting the old primary, so that a failover can end the lease of a live leader.
@@ -71,11 +74,20 @@ impl Machine {
             RequestKind::Heartbeat { is_complete, address, retain_from } => {
                 if request.term >= self.me.current_term {
                     self.retain_from = *retain_from;
+                    self.note_leader_position(sender.position);
                 }
                 self.handle_heartbeat(sender.id, request.term, *is_complete, address)
             }
         };
         Some(Response { is_granted, status: self.status()? })
+    }
+
+    /// Ends an unclean start once the node has all that a leader has had since then.
+    fn note_leader_position(&mut self, position: Position) {
+        let needed = *self.voter.first_heartbeat.get_or_insert(position);
+        if self.me.is_unclean && self.me.acknowledged >= needed {
+            self.me.is_unclean = false;
+        }
     }
 
     /// Raft's RequestVote. Returns whether the vote is granted. The candidate compares the logs.
@@ -86,10 +98,8 @@ impl Machine {
         is_catching_up: bool,
         voters: &[NodeId],
     ) -> bool {
-        // During a load, the position would hide writes that this node has acknowledged.
-        let mut lacks_data = self.is_loading;
-        plant!(VoteEmpty, lacks_data = false);
-        if lacks_data {
+        // After its load, the node can give the candidate its data.
+        if self.is_loading {
             return false;
         }
 

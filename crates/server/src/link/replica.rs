@@ -88,6 +88,8 @@ pub(super) enum LinkError {
     Superseded,
     #[error("the primary sends neither data nor heartbeats")]
     Silent,
+    #[error("a write of the group has failed on this node")]
+    Diverged,
     #[error("this node's ID in its group has changed")]
     NewId,
     #[error("the primary's snapshot is older than this node's data, or is of another group")]
@@ -357,7 +359,8 @@ impl LinkThread {
         // position is unknown, only a full synchronization is sure to give it one.
         let is_catching_up = group_status.is_some() && !engine.primary_link.is_on();
         let has_position = group_status.is_some_and(|status| status.position.is_known());
-        if is_catching_up && !has_position {
+        let is_diverged = group::with(engine, |machine| machine.is_diverged());
+        if is_diverged || (is_catching_up && !has_position) {
             self.resumable = Some(false);
         }
         let is_resumable = self.resumable == Some(true);
@@ -810,6 +813,12 @@ impl PrimaryConnection<'_> {
         };
         if self.input.is_empty() {
             self.input.shrink_to(INPUT_CAPACITY);
+        }
+
+        if self.group_id.is_some() && group::with(engine, |machine| machine.is_diverged()) {
+            let services = self.context.services;
+            services.identity.store(engine, services.aof, 0)?;
+            return Err(LinkError::Diverged);
         }
 
         // The AOF comes first, because an acknowledgement may say that the batch is stored.

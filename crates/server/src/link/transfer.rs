@@ -302,8 +302,8 @@ fn must_finish(engine: &Engine) -> bool {
     engine.group.is_on() && !engine.is_stopping()
 }
 
-/// The time in which a node has given up its old data. Unless it is completed, the node loses its
-/// position in its group.
+/// The time in which a node has given up its old data. Unless it is completed, the node has diverged
+/// from its group.
 struct Replacing {
     engine: &'static Engine,
     is_complete: bool,

@@ -1,12 +1,13 @@
 //! The file `sync.id`, with which a node of a group keeps its ID over a restart (rule 15 of
 //! `docs/internals/sync.md`).
 //!
-//! Invariant: while the file exists, the data files have all that its ID has acknowledged, and the
-//! file has that ID's current term. So it exists in two cases:
+//! Invariant: while the file exists, it has its ID's current term. Either the data files have all that
+//! this ID has acknowledged, or the file says how much that is. So it exists in three cases:
 //!
-//! - `always IDENTITY`: the node acknowledges only what its AOF has synced.
+//! - `always IDENTITY`: the node acknowledges only what its AOF has synced. A start on this file is unclean.
 //! - `closed IDENTITY`: the node has shut down. The next start checks the loaded position against the
 //!   acknowledged one, and removes the file before it answers anyone.
+//! - `diverged IDENTITY MEMBERSHIP`: the data counts for nothing, and the node acknowledges nothing.
 //!
 //! Failure: a missing or damaged file gives the node a new ID, which is always safe. If a vote
 //! cannot be stored, it is not given.
@@ -16,12 +17,12 @@ use std::path::{Path, PathBuf};
 
 use ochre_base::hash::key_of;
 use ochre_config::Settings;
-use ochre_config::snapshot::AppendSync;
 use ochre_disk as disk;
 use ochre_engine::actions::group;
 use ochre_engine::engine::Engine;
+use ochre_engine::state::group::config_of;
 use ochre_os::sync::Mutex;
-use ochre_replication::group::{Identity, Machine};
+use ochre_replication::group::{Identity, Machine, Membership};
 
 use super::aof::Aof;
 use super::aof::directory::Directory;
@@ -30,6 +31,7 @@ use crate::process::{log, reason};
 const NAME: &str = "sync.id";
 const ALWAYS: &str = "always";
 const CLOSED: &str = "closed";
+const DIVERGED: &str = "diverged";
 
 /// The owner of the file.
 #[derive(Debug, Default)]
@@ -47,33 +49,72 @@ struct State {
     written: Option<Identity>,
     /// The last write of the file has succeeded.
     is_durable: bool,
+    /// The file may say that the node has diverged.
+    is_diverged: bool,
+}
+
+/// The content of the file.
+struct Stored {
+    identity: Identity,
+    kind: &'static str,
+    /// The group of a diverged node, whose data files may not name it.
+    membership: Option<Membership>,
+}
+
+impl Stored {
+    /// The present state of a node. Its kind is `kind` unless the node has diverged.
+    fn of(machine: &Machine, kind: &'static str) -> Option<Self> {
+        let membership = machine.membership().filter(|_| machine.is_diverged()).cloned();
+        let kind = if membership.is_some() { DIVERGED } else { kind };
+        Some(Self { identity: machine.identity()?, kind, membership })
+    }
 }
 
 fn is_wanted(settings: &Settings) -> bool {
-    settings.sync_replicas > 0 && settings.append_only && settings.append_sync == AppendSync::Always
+    settings.sync_replicas > 0 && config_of(settings).is_durable
 }
 
 fn path(engine: &Engine) -> PathBuf {
     engine.settings().dir.join(NAME)
 }
 
-fn write(path: &Path, kind: &str, identity: Identity) -> io::Result<()> {
-    let text = format!("{kind} {identity}");
+fn write(path: &Path, stored: &Stored) -> io::Result<()> {
+    let membership = stored.membership.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
+    let text = format!("{} {}{membership}", stored.kind, stored.identity);
     disk::replace(path, format!("{text} {:x}\n", key_of(text.as_bytes())).as_bytes())
 }
 
-/// The kind and the identity in the file; `None` if it is missing or damaged.
-fn read(settings: &Settings) -> Option<(String, Identity)> {
+/// The content of the file; `None` if it is missing or damaged.
+fn read(settings: &Settings) -> Option<Stored> {
     let line = disk::read_text(&settings.dir.join(NAME)).ok()?;
     let (text, checksum) = line.trim_end().rsplit_once(' ')?;
-    let (kind, identity) = text.split_once(' ')?;
-    let is_sound = u64::from_str_radix(checksum, 16) == Ok(key_of(text.as_bytes()));
-    Some((kind.to_owned(), Identity::parse(identity).filter(|_| is_sound)?))
+    if u64::from_str_radix(checksum, 16) != Ok(key_of(text.as_bytes())) {
+        return None;
+    }
+
+    let mut words = text.splitn(3, ' ');
+    let word = words.next()?;
+    let kind = [ALWAYS, CLOSED, DIVERGED].into_iter().find(|kind| *kind == word)?;
+    let mut identity = Identity::parse(words.next()?)?;
+    identity.is_unclean |= kind == ALWAYS;
+    Some(Stored { identity, kind, membership: words.next().and_then(Membership::parse) })
+}
+
+/// Decides whether the node keeps its stored ID. A diverged one gives up the data that it has loaded.
+fn resume(engine: &Engine, stored: &Stored) -> bool {
+    let Some(membership) = &stored.membership else {
+        return group::with(engine, |machine| machine.may_keep(&stored.identity));
+    };
+
+    group::with(engine, |machine| machine.adopt(Some(membership.clone())));
+    super::resume::after_recovery(engine);
+    group::with(engine, Machine::diverge);
+    true
 }
 
 /// Whether the previous process has acknowledged only whole, synced writes to its AOF.
 pub(crate) fn was_always_synced(settings: &Settings) -> bool {
-    settings.sync_replicas > 0 && read(settings).is_some_and(|(kind, _)| kind == ALWAYS)
+    settings.sync_replicas > 0 && read(settings).is_some_and(|stored| stored.kind == ALWAYS)
 }
 
 /// Ends the ID of the server whose files are in `dir`, durably.
@@ -104,18 +145,24 @@ impl IdentityFile {
         let mut state = State { is_wanted: is_wanted(settings), ..State::default() };
         let mut stored = None;
         if settings.sync_replicas > 0 {
-            stored = read(settings).map(|(_, identity)| identity);
-            stored = stored.filter(|it| group::with(engine, |machine| machine.may_keep(it)));
-            match stored {
-                Some(identity) if state.is_wanted => {
-                    write(&path(engine), ALWAYS, identity)?;
-                    state = State { written: stored, is_durable: true, ..state };
+            stored = read(settings).filter(|stored| resume(engine, stored));
+            match &mut stored {
+                Some(stored) if state.is_wanted => {
+                    let is_diverged = stored.kind == DIVERGED;
+                    stored.kind = if is_diverged { DIVERGED } else { ALWAYS };
+                    write(&path(engine), stored)?;
+                    state = State {
+                        written: Some(stored.identity),
+                        is_durable: true,
+                        is_diverged,
+                        ..state
+                    };
                 }
                 _ => remove(&settings.dir)?,
             }
         }
         *self.state.lock() = state;
-        group::with(engine, |machine| machine.start(stored));
+        group::with(engine, |machine| machine.start(stored.map(|stored| stored.identity)));
         Ok(())
     }
 
@@ -139,16 +186,28 @@ impl IdentityFile {
     pub(crate) fn store(&self, engine: &Engine, aof: &Aof, term: u64) -> io::Result<()> {
         let _writing = self.writing.lock();
         let state = *self.state.lock();
-        let identity = group::with(engine, |machine| machine.identity());
-        let Some(mut identity) = identity else { return Ok(()) };
+        let stored = group::with(engine, |machine| Stored::of(machine, ALWAYS));
+        let Some(mut stored) = stored else { return Ok(()) };
         if !state.is_wanted {
             return Ok(());
         }
 
+        // The files have the new data of a diverged node only once its AOF is complete.
+        if state.is_diverged
+            && aof.synced().is_none()
+            && let Some(membership) = engine.group.membership()
+        {
+            stored = Stored { kind: DIVERGED, membership: Some(membership), ..stored };
+        }
+        let is_diverged = stored.kind == DIVERGED;
+
+        let identity = &mut stored.identity;
         identity.current_term = identity.current_term.max(term);
         if let Some(old) = state.written.filter(|old| old.id == identity.id) {
             let has_term = old.acknowledged.term == identity.acknowledged.term;
-            if state.is_durable && has_term && old.current_term >= identity.current_term {
+            let has_kind = state.is_diverged == is_diverged;
+            if state.is_durable && has_term && has_kind && old.current_term >= identity.current_term
+            {
                 return Ok(());
             }
             identity.current_term = identity.current_term.max(old.current_term);
@@ -164,8 +223,13 @@ impl IdentityFile {
             aof.sync_now(engine)?;
         }
 
-        let result = write(&path(engine), ALWAYS, identity);
-        *self.state.lock() = State { written: Some(identity), is_durable: result.is_ok(), ..state };
+        let result = write(&path(engine), &stored);
+        *self.state.lock() = State {
+            written: Some(stored.identity),
+            is_durable: result.is_ok(),
+            is_diverged: is_diverged || (state.is_diverged && result.is_err()),
+            ..state
+        };
         result
     }
 
@@ -174,7 +238,7 @@ impl IdentityFile {
         // The end is read first, so that the last save and a first sync of the AOF cover it.
         let end = engine.log.end();
         let state = *self.state.lock();
-        if engine.shutdown.is_final() {
+        if engine.shutdown.is_final() || state.is_diverged {
             return None;
         }
         if state.is_wanted { state.written.and(aof.synced()) } else { Some(end) }
@@ -183,10 +247,16 @@ impl IdentityFile {
     /// Ends the node's part in its group, and leaves its identity for the next process.
     pub(crate) fn close(&self, engine: &Engine) {
         let _writing = self.writing.lock();
-        let Some(identity) = group::with(engine, Machine::retire) else { return };
+        let stored = group::with(engine, |machine| {
+            let stored = Stored::of(machine, CLOSED);
+            machine.retire();
+            stored
+        });
+        let Some(stored) = stored else { return };
+
         let settings = &engine.settings();
         let has_files = settings.append_only || disk::may_exist(&settings.dbfilename);
-        if has_files && let Err(error) = write(&path(engine), CLOSED, identity) {
+        if has_files && let Err(error) = write(&path(engine), &stored) {
             let why = reason(&error);
             log::warning(&format!("Cannot write {NAME}: {why}. The node may start with a new ID."));
         }

@@ -31,6 +31,17 @@ fn uses_data(row: &Row) -> bool {
         || (flags.contains(Flags::ALL_KEYS) && !flags.intersects(Flags::ADMIN | Flags::INSPECTS))
 }
 
+/// Refuses a write to a database that a member lacks. That member would diverge.
+pub(super) fn missing_database(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let db = cx.session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(cx.session.db);
+    // A message is logged in its client's database too.
+    let is_logged = request.row.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE);
+    refuse_if(
+        is_logged && db >= cx.worker.writable_databases(),
+        "ERR DB index is out of range on a member of the group",
+    )
+}
+
 /// Makes a writer wait while too much of the log is uncommitted. The writer holds no lock yet.
 pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
