@@ -227,7 +227,7 @@ impl Engine {
 
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
-            group: Group::new(&runtime.settings, loops, &host.facts().run_id),
+            group: Group::new(&runtime.settings, loops, shards.count(), &host.facts().run_id),
             memory_facts: Mutex::default(),
             percentiles: Mutex::default(),
             services: Services::new(&shards),

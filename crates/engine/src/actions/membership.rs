@@ -169,6 +169,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
             *engine.group.leader_term.lock() = Some(Arc::new(leader_term));
             engine.log.lead_with(&entry)
         };
+        engine.group.last_changes.reset(offset);
         machine.appended(membership, offset);
     });
 
@@ -194,6 +195,7 @@ pub(crate) fn change_slots(
         }
         leader_term.set_served(&membership.slots.served());
         let offset = engine.log.append_control(&[b"PING", membership.to_string().as_bytes()]);
+        engine.group.last_changes.reset(offset);
         machine.appended(membership, offset);
         Some(())
     })?;

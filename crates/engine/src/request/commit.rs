@@ -34,12 +34,21 @@ pub(crate) fn commit(
     if worker.work.deleted.keys != 0 {
         events::note_deletion(engine, worker);
     }
+
+    // A blocked client that is served may change data too.
     let work = &mut worker.work;
+    let may_change_data = work.effects.changes_data || !work.ready.is_empty();
+
     // Most commands have nothing to release but their record in the log.
     if work.pushes.is_none() && work.ready.is_empty() && !locked.is_exclusive() {
-        return log(engine, work, db);
+        log(engine, work, db);
+    } else {
+        commit_with_pushes(engine, worker, locked, db);
     }
-    commit_with_pushes(engine, worker, locked, db);
+
+    if may_change_data && engine.group.is_on() {
+        engine.group.last_changes.record(locked, worker.work.logged_to);
+    }
 }
 
 #[inline(never)]

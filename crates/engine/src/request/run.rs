@@ -318,6 +318,10 @@ fn run_data<'a>(
     }
 
     commit(engine, cx.worker, &mut locked, cx.session.db);
+    if cx.worker.is_in_group {
+        cx.session.held.cover(engine.group.last_changes.of(&locked));
+    }
+
     // The locks are still held, so no write can come between the failed attempt and the wait.
     if let Some(block) = block {
         blocking::enqueue(cx, &mut locked, row, *block);

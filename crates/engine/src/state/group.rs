@@ -18,6 +18,7 @@ use ochre_os::sync::{Condvar, Mutex};
 use ochre_replication::group::{Config, Machine, Membership};
 
 use super::config::databases_of;
+use super::last_changes::LastChanges;
 use super::leader_term::{CommitPoint, LeaderTerm};
 
 /// This server's part in synchronous replication.
@@ -29,6 +30,7 @@ pub struct Group {
     pub(crate) changed: Condvar,
     /// The leader term that the log belongs to. It is replaced only while no command runs.
     pub(crate) leader_term: Mutex<Option<Arc<LeaderTerm>>>,
+    pub(crate) last_changes: LastChanges,
     /// For each event loop, whether it wants a message when the commit offset rises.
     pub(crate) waiting_loops: Vec<AtomicBool>,
     /// Messages for the cluster bus that wait for their commit points, in order.
@@ -58,13 +60,14 @@ pub fn config_of(settings: &Settings) -> Config {
 
 impl Group {
     /// `run_id` is the random ID of this process.
-    pub(crate) fn new(settings: &Settings, loops: usize, run_id: &str) -> Self {
+    pub(crate) fn new(settings: &Settings, loops: usize, shards: usize, run_id: &str) -> Self {
         let seed = ochre_base::hash::key_of(run_id.as_bytes());
         Self {
             on: (settings.sync_replicas > 0).into(),
             machine: Mutex::new(Machine::new(config_of(settings), seed)),
             changed: Condvar::default(),
             leader_term: Mutex::default(),
+            last_changes: LastChanges::new(shards),
             waiting_loops: (0..loops).map(|_| false.into()).collect(),
             held_messages: Mutex::default(),
             added_slots: Mutex::default(),

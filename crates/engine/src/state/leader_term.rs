@@ -4,6 +4,7 @@
 //! A command on data marks its connection with the [`LeaderTerm`] in which it runs. The next flush
 //! turns that mark into a [`CommitPoint`], which holds back all output since the flush before. The
 //! log only grows during a leader term, so its end at the flush covers all that the command has seen.
+//! A read of named keys needs only the last change to their shards.
 //!
 //! The gate has tested the lease after the request arrived. So a reached commit point stays good
 //! after the leader term, and a planned hand-over closes no connection.
@@ -147,6 +148,8 @@ struct Part {
 pub struct HeldOutput {
     /// The leader term whose data the output since the last flush tells of.
     mark: Option<Arc<LeaderTerm>>,
+    /// That output tells of nothing after this offset.
+    mark_offset: u64,
     parts: VecDeque<Part>,
     /// Released bytes that the socket has not taken yet.
     free_bytes: usize,
@@ -160,10 +163,28 @@ impl HeldOutput {
     /// Takes note that the next output tells of the data of `leader_term`.
     #[inline]
     pub fn mark(&mut self, leader_term: &Arc<LeaderTerm>) {
-        // An earlier leader term that has not settled will close the connection, so its mark stays.
-        if self.mark.as_ref().is_none_or(|old| !Arc::ptr_eq(old, leader_term) && old.is_settled()) {
-            self.mark = Some(Arc::clone(leader_term));
+        self.mark_read(leader_term);
+        self.cover(u64::MAX);
+    }
+
+    /// Like [`HeldOutput::mark`], for a read that will name its offset by [`HeldOutput::cover`].
+    #[inline]
+    pub(crate) fn mark_read(&mut self, leader_term: &Arc<LeaderTerm>) {
+        match &self.mark {
+            Some(old) if Arc::ptr_eq(old, leader_term) => {}
+            // An earlier leader term that has not settled will close the connection, so its mark stays.
+            Some(old) if !old.is_settled() => self.mark_offset = u64::MAX,
+            _ => {
+                self.mark = Some(Arc::clone(leader_term));
+                self.mark_offset = 0;
+            }
         }
+    }
+
+    /// Takes note that the marked output tells of the log up to `offset`.
+    #[inline]
+    pub(crate) fn cover(&mut self, offset: u64) {
+        self.mark_offset = self.mark_offset.max(offset);
     }
 
     /// Whether present or coming output needs [`HeldOutput::release`].
@@ -180,7 +201,7 @@ impl HeldOutput {
 
     /// Whether some output will never be released.
     pub(crate) fn is_lost(&self) -> bool {
-        self.parts.back().is_some_and(|part| part.commit_point.outcome() == Outcome::Unknown)
+        self.parts.iter().any(|part| part.commit_point.outcome() == Outcome::Unknown)
     }
 
     /// Gives the new ones of the `pending` bytes a commit point, and releases the committed parts.
@@ -194,11 +215,9 @@ impl HeldOutput {
     ) -> Outcome {
         let bytes = pending.saturating_sub(self.free_bytes + self.part_bytes);
         if let Some(leader_term) = self.mark.take() {
-            self.parts.push_back(Part {
-                bytes: 0,
-                commit_point: CommitPoint::new(leader_term, log),
-                since: now,
-            });
+            let mut commit_point = CommitPoint::new(leader_term, log);
+            commit_point.offset = commit_point.offset.min(self.mark_offset);
+            self.parts.push_back(Part { bytes: 0, commit_point, since: now });
         }
         if let Some(last) = self.parts.back_mut() {
             last.bytes += bytes;

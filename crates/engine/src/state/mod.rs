@@ -13,6 +13,7 @@ pub mod failover;
 pub mod group;
 pub mod history;
 pub mod hotkeys;
+pub(crate) mod last_changes;
 pub mod leader_term;
 pub mod loading;
 pub mod mailbox;

@@ -31,6 +31,18 @@ fn uses_data(row: &Row) -> bool {
         || (flags.contains(Flags::ALL_KEYS) && !flags.intersects(Flags::ADMIN | Flags::INSPECTS))
 }
 
+/// Whether a command reads nothing but the keys in its arguments.
+#[inline]
+fn reads_named_keys(row: &Row) -> bool {
+    let flags = row.spec.flags;
+    let reaches_further =
+        Flags::BEYOND_KEYS | Flags::QUERY | Flags::BLOCKING | Flags::MAY_REPLICATE;
+    row.is_plain
+        && flags.contains(Flags::READONLY)
+        && !flags.intersects(reaches_further)
+        && !row.spec.keys.is_empty()
+}
+
 /// Refuses a write to a database that a member lacks. That member would diverge.
 pub(super) fn missing_database(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let db = cx.session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(cx.session.db);
@@ -117,7 +129,11 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     }
     match &cx.worker.leader_term {
         Some(leader_term) if cx.worker.has_lease => {
-            cx.session.held.mark(leader_term);
+            if reads_named_keys(row) {
+                cx.session.held.mark_read(leader_term);
+            } else {
+                cx.session.held.mark(leader_term);
+            }
             cx.worker.is_output_held = true;
             Ok(())
         }
