@@ -138,6 +138,10 @@ impl Machine {
 
     /// Handles the response to a vote request for `term`.
     pub(super) fn record_vote(&mut self, term: u64, response: Response) {
+        if !response.is_granted {
+            self.note_leader(response.status.position.term);
+        }
+
         let Role::Candidate(candidate) = &mut self.role else { return };
         if term == 0 || term != candidate.term {
             return;
@@ -154,6 +158,20 @@ impl Machine {
             // The voter has used this term up. The next election takes a higher one.
             self.become_candidate(BACKOFF_MS);
         }
+    }
+
+    /// Takes note that another node leads `term`, or has just led it.
+    pub(super) fn note_leader(&mut self, term: u64) {
+        if term > self.position().term {
+            self.deposed_at = self.facts.now;
+        }
+    }
+
+    /// Whether another node has taken over from this primary, which no elector has demoted yet.
+    pub fn is_deposed(&self) -> bool {
+        matches!(&self.role, Role::Candidate(candidate) if candidate.votes.is_empty())
+            && self.position().is_known()
+            && self.is_recent(self.deposed_at)
     }
 
     /// The node from which this primary should catch up now, if any.

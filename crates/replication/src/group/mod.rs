@@ -149,6 +149,8 @@ pub struct Machine {
     served_at: BootTime,
     /// The time at which this primary was promoted, or last reached a majority.
     reached_quorum_at: BootTime,
+    /// The last time at which this primary has heard of a leader that is newer than its data.
+    deposed_at: BootTime,
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     /// Lines for the server's log file.
@@ -177,6 +179,7 @@ impl Machine {
             peers: BTreeMap::new(),
             served_at: BootTime::default(),
             reached_quorum_at: BootTime::default(),
+            deposed_at: BootTime::LONG_AGO,
             version: 0,
             log_lines: Vec::new(),
             checked: None,

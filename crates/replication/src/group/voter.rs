@@ -163,6 +163,7 @@ impl Machine {
 
         self.raise_term(term);
         if self.facts.is_primary {
+            self.note_leader(term);
             return false;
         }
 

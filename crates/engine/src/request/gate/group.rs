@@ -143,6 +143,12 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 
 #[cold]
 fn without_lease(cx: &Context<'_>) -> Stop {
+    // The client then asks for the new primary. A cluster and a hand-over redirect it instead.
+    let will_redirect = cx.engine.cluster.is_on() || cx.engine.failover.is_on();
+    if !will_redirect && group::with(cx.engine, |machine| machine.is_deposed()) {
+        return Stop::Close;
+    }
+
     // With 0, the group is about to be ended.
     let stays_on = cx.worker.runtime.settings.sync_replicas > 0;
     match group::with(cx.engine, |machine| machine.refusal()) {
