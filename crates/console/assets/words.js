@@ -472,6 +472,8 @@ export const zh = {
   'The primary has no majority, and refuses commands on data': '在线节点未过半，主节点已拒绝读写',
   '{0} Only ochre-cli --restart-group helps if most members are lost for good.':
     '{0} 如果过半节点已无法恢复，只能使用 ochre-cli --restart-group。',
+  '{0} crashes at once would stop the group for good': '{0} 个成员同时崩溃会使同步组永久停止',
+  'Set appendonly yes and appendfsync always on all members.': '请在所有成员上设置 appendonly yes 和 appendfsync always。',
   'The group misses a member': '同步组缺少成员',
   'Missing: {0}. Restart no other member now.': '缺少：{0}。现在请勿重启其他成员。',
   'A replica of the group lacks min-sync-replicas': '同步组的一个从节点没有设置 min-sync-replicas',

@@ -185,6 +185,7 @@ fn sync_group(server: &Observed, out: &mut Report) {
         fields!(out,
             SYNC_COMMIT_OFFSET: leadership.commit_offset,
             SYNC_OPEN_MOVES: engine.group.membership().map_or(0, |membership| membership.slots.moves.len()),
+            SYNC_VOLATILE_MEMBERS: summary.volatile_members,
             SYNC_OTHER_REPLICAS: replicas.iter().filter(|it| it.group_link.is_none()).count(),
         );
     }

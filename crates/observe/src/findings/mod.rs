@@ -367,6 +367,19 @@ fn failed_node(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(if lone > 0.0 { Action } else { Look }, title, detail, "nodes".into()))
 }
 
+/// Reports a group in which the members that lose their IDs in a crash are a majority.
+fn volatile_group(evidence: &Evidence<'_>) -> Option<Advice> {
+    let members = evidence.report.number(Field::SYNC_MEMBERS) as u64;
+    let quorum = members / 2 + 1;
+    if (evidence.report.number(Field::SYNC_VOLATILE_MEMBERS) as u64) < quorum {
+        return None;
+    }
+
+    let title = phrase!("{0} crashes at once would stop the group for good", quorum);
+    let detail = phrase!("Set appendonly yes and appendfsync always on all members.");
+    Some(Advice::new(Look, title, detail, "nodes".into()))
+}
+
 /// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.
 fn majority(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
@@ -385,7 +398,7 @@ fn majority(evidence: &Evidence<'_>) -> Option<Advice> {
         return Some(Advice::new(Look, phrase!("The group misses a member"), detail, link));
     }
     if report.number(Field::SYNC_OTHER_REPLICAS) == 0.0 {
-        return None;
+        return volatile_group(evidence);
     }
     let title = phrase!("A replica of the group lacks min-sync-replicas");
     let detail = phrase!(

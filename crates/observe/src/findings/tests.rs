@@ -163,6 +163,8 @@ fn a_group_is_reported_unless_it_is_whole() {
     assert_eq!(with_fields!(SYNC_MISSING: "", SYNC_OTHER_REPLICAS: 0), "");
     assert_eq!(with_fields!(SYNC_MISSING: "b:1 (silent)"), "The group misses a member");
     assert!(with_fields!(SYNC_REFUSAL: "why", SYNC_MISSING: "b:1").contains("no majority"));
+    assert_eq!(with_fields!(SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 1), "");
+    assert!(with_fields!(SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 2).contains("2 crashes"));
     assert!(with_fields!(SYNC_OTHER_REPLICAS: 1).contains("lacks min-sync-replicas"));
 }
 

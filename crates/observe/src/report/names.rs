@@ -358,6 +358,7 @@ names! {
         SYNC_COMMIT_OFFSET = "sync_commit_offset",
         SYNC_STATE = "sync_state",
         SYNC_TERM = "sync_term",
+        SYNC_VOLATILE_MEMBERS = "sync_volatile_members",
         TCP_PORT = "tcp_port",
         TLS_HANDSHAKE_FAILURES = "tls_handshake_failures",
         TOTAL_ACTIVE_DEFRAG_TIME = "total_active_defrag_time",

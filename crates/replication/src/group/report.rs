@@ -46,6 +46,8 @@ pub struct Summary {
     pub refusal: Option<String>,
     /// The members that a primary misses, such as `10.0.0.2:6379 (silent)`, separated by spaces.
     pub missing: String,
+    /// The number of members that are known to lose their IDs in a crash.
+    pub volatile_members: usize,
     /// The members of the newest membership.
     pub members: Vec<(Member, MemberState)>,
 }
@@ -60,6 +62,7 @@ impl Machine {
             leadership: self.leadership(),
             refusal: self.refusal(),
             missing: self.missing(),
+            volatile_members: self.member_statuses().filter(|it| !it.is_durable).count(),
             members: members.map(|it| (it.clone(), self.state_of(it))).collect(),
         }
     }
@@ -78,6 +81,7 @@ impl Machine {
             Role::Candidate(_) if self.catch_up_source().is_some() => "catching-up",
             Role::Candidate(_) if self.knows_group() => "candidate",
             Role::Candidate(_) => "bootstrapping",
+            Role::Follower if self.is_diverged => "diverged",
             Role::Follower if self.is_member() => "follower",
             Role::Follower => "learner",
         }
@@ -134,6 +138,7 @@ impl Machine {
         match self.role {
             Role::Leader(_) => self.has_lease() && (self.is_member() || self.is_complete()),
             Role::Candidate(_) => false,
+            Role::Follower if self.is_diverged => false,
             // The primary has no group yet, as during a rolling change of the directive.
             Role::Follower if self.membership.is_none() && self.voter.link_term == 0 => true,
             Role::Follower if self.is_member() => self.me.acknowledged.term == self.voter.link_term,
