@@ -7,7 +7,7 @@ use std::time::Duration;
 pub const RETRY: Duration = Duration::from_secs(1);
 /// The time between the first reconnection attempts. It is short because a primary that restarts
 /// with less data accepts writes until a replica reconnects, and those writes are lost.
-const EAGER_RETRY: Duration = Duration::from_millis(250);
+pub const EAGER_RETRY: Duration = Duration::from_millis(250);
 const EAGER_ATTEMPTS: u32 = 20;
 /// Maximum retry delay after a snapshot that cannot be loaded. Each attempt costs the primary
 /// another snapshot.

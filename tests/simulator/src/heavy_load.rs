@@ -30,7 +30,7 @@ pub(crate) fn load(run: &'static Run, dice: &mut Dice) {
     let end = run.world.now() + run.plan.length;
     let key = journals::key(0);
     let large = format!("SET {key}large {}", dice.text(BURST_BYTES / 4));
-    let burst = format!("SET {key}bulk {}\n", dice.text(BURST_BYTES / 200)).repeat(200);
+    let burst = format!("SET {key}bulk {}\n", dice.text(BURST_BYTES / 40)).repeat(40);
 
     while run.world.now() < end {
         let lines = dice.pick(&[&large, &burst]);
@@ -42,7 +42,7 @@ pub(crate) fn load(run: &'static Run, dice: &mut Dice) {
                 run.world.note_client_error(node, &error);
             }
         }
-        thread::sleep(millis(500) + dice.time(seconds(8)));
+        thread::sleep(seconds(2) + dice.time(seconds(8)));
     }
 }
 

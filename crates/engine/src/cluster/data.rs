@@ -129,7 +129,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
 fn should_step_down(engine: &Engine) -> bool {
     engine.group.is_on()
         && group::with(engine, |machine| machine.is_cut_off())
-        && engine.cluster.replicas_up() > engine.settings().sync_replicas as u64
+        && engine.cluster.replicas_alive() > engine.settings().sync_replicas
 }
 
 impl Server for NodeData {

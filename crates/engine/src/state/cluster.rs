@@ -121,6 +121,13 @@ impl Cluster {
         view.replicas(&view.me().id).filter(|node| node.health == Health::Up).count() as u64
     }
 
+    /// Number of this node's replicas that the cluster has not marked as failed. This node may not reach
+    /// them.
+    pub(crate) fn replicas_alive(&self) -> usize {
+        let Some(view) = self.handle().map(|handle| handle.view()) else { return 0 };
+        view.replicas(&view.me().id).filter(|node| node.health != Health::Failed).count()
+    }
+
     /// Number of bus links, and the bytes queued on them.
     pub(crate) fn links(&self) -> (usize, u64) {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return (0, 0) };

@@ -52,12 +52,13 @@ impl Vote {
 }
 
 impl Candidate {
+    fn is_catching_up(&self) -> bool {
+        self.source.is_some() || self.waits_until.is_some()
+    }
+
     pub(super) fn vote_request(&self) -> RequestKind {
         let voters = self.votes.keys().copied().collect();
-        RequestKind::Vote {
-            is_catching_up: self.source.is_some() || self.waits_until.is_some(),
-            voters,
-        }
+        RequestKind::Vote { is_catching_up: self.is_catching_up(), voters }
     }
 }
 
@@ -158,6 +159,15 @@ impl Machine {
             // The voter has used this term up. The next election takes a higher one.
             self.become_candidate(BACKOFF_MS);
         }
+    }
+
+    /// Whether a quorum has voted for this candidate, which now only copies data or waits for members.
+    pub(super) fn is_winning(&self) -> bool {
+        let (Role::Candidate(candidate), Some(membership)) = (&self.role, &self.membership) else {
+            return false;
+        };
+        let has_voted = |it: &Member| it.id == self.me.id || candidate.votes.contains_key(&it.id);
+        candidate.is_catching_up() && membership.has_quorum(has_voted)
     }
 
     /// Takes note that another node leads `term`, or has just led it.

@@ -124,6 +124,11 @@ impl Machine {
             return false;
         }
 
+        // Two candidates that gave way to each other would never finish.
+        if self.is_winning() {
+            return false;
+        }
+
         self.grant_vote(candidate, term);
         true
     }

@@ -44,7 +44,7 @@ use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
 use ochre_os::thread;
 use ochre_rdb::LoadError;
-use ochre_replication::follower::{Disconnect, Follower, RETRY};
+use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
 use ochre_replication::group::NodeId;
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Link, Progress, Received, ReplicaHandshake};
@@ -216,6 +216,9 @@ impl LinkThread {
             LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
             _ => Disconnect::Failed,
         });
+        // All clients wait for a candidate's catch-up.
+        let is_catching_up = !engine.primary_link.is_on() && engine.group.is_on();
+        let pause = if is_catching_up && pause == RETRY { EAGER_RETRY } else { pause };
 
         self.log_disconnect(error, was_linked, pause);
 
