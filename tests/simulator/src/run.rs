@@ -139,7 +139,7 @@ impl Run {
         // A failover may still be on its way, so the roles are compared again.
         self.retry(seconds(1), || {
             recover()?;
-            workload::write_everywhere(self, dice)?;
+            workload::write_everywhere(self, &[], dice)?;
             thread::sleep(millis(300).max(5 * self.plan.distance));
             checks::agreement::check_data(self)
         })

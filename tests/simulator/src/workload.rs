@@ -70,13 +70,21 @@ pub(crate) fn work(run: &'static Run, dice: &mut Dice) {
     }
 }
 
-/// Appends to each journal. The new entry shows as a fork if earlier ones were lost.
-pub(crate) fn write_everywhere(run: &'static Run, dice: &mut Dice) -> Result<()> {
+/// Appends to each journal, by way of any server but the `avoided` ones. The new entry shows as a fork if
+/// earlier ones were lost.
+pub(crate) fn write_everywhere(
+    run: &'static Run,
+    avoided: &[NodeId],
+    dice: &mut Dice,
+) -> Result<()> {
     let mut user = User::new(run);
     for journal in 0..JOURNALS {
-        let mut attempt =
-            || user.visit(journal, dice, |visit, dice| visit.append(APPENDS[0], dice));
-        let is_written = run.plan.server_nodes().any(|_| attempt());
+        let attempt = |node| {
+            user.servers[journal] = node;
+            user.visit(journal, dice, |visit, dice| visit.append(APPENDS[0], dice))
+        };
+        let is_written =
+            run.plan.server_nodes().filter(|node| !avoided.contains(node)).any(attempt);
         ensure!(is_written, "no server accepts a write: {:?}", user.errors);
     }
     Ok(())

@@ -41,8 +41,11 @@ pub(crate) fn check(run: &'static Run, kubernetes: Kubernetes, dice: &mut Dice) 
     let began = run.world.now();
 
     faults::with_lasting_faults(run, &outside, &mut dice.split(), || {
-        while let Err(error) = workload::write_everywhere(run, dice) {
-            if run.world.now() > began.max(end_of_tilt(run)) + bound {
+        loop {
+            // An attempt can take seconds, so only one that begins too late is a failure.
+            let is_late = run.world.now() > began.max(end_of_tilt(run)) + bound;
+            let Err(error) = workload::write_everywhere(run, &outside, dice) else { return };
+            if is_late {
                 let text = format!("without the nodes {outside:?} since {began:.3?}, {error}");
                 return run.world.note_violation("liveness", text);
             }
