@@ -21,9 +21,9 @@ pub(crate) fn check(tally: &mut Tally) -> Result<()> {
         if line.starts_with("       -D") {
             sound.push(Vec::from_iter(words.take_while(|word| word.starts_with("-D"))).join(" "));
         } else if let Some(name) = words.nth(1).filter(|_| line.starts_with("#define")) {
-            let reads = if line.contains("with READS") { "-DREADS -DWRITES=0" } else { "" };
-            let moves = if line.contains("with MOVE") { "-DMOVE" } else { "" };
-            broken.push(format!("-DMISTAKE={name} {reads} {moves}"));
+            let options = words.filter(|word| word.starts_with("-D"));
+            let options = Vec::from_iter(options.map(|word| word.trim_end_matches([',', ':'])));
+            broken.push(format!("-DMISTAKE={name} {}", options.join(" ")));
         }
     }
     for options in sound {

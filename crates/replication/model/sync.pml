@@ -16,9 +16,15 @@
    times, also all nodes together. It restarts empty WIPES times. A leader may remove any other
    member, dead or not, and add any node. Every entry, also a membership, stands for a write.
 
+   With DIVERGE (rule 23), any node but a leader may lose its position, any number of times.
+   With UNCLEAN (rule 24), nodes crash CRASHES times, and K of them may lose any suffix of their logs.
+   With KEYS (rule 26), which implies READS, a read waits only for its shard and the term's first entry.
+   These three options change the defaults to CHANGES=0 and WIPES=0. CRASHES is 1.
+
    WHAT MUST HOLD. All that leaders release lies on one history. A term has one leader. A new leader
    has all that was released in earlier terms. With READS: a leader that holds a lease has all that
    was released. With MOVE: a slot never has two owners, and loses no write.
+   With KEYS: a read returns a committed value, and none older than was released before it ran.
 
    SEARCHED EXHAUSTIVELY, without an error. The bounds count over a whole run. Term 1 is the
    first leader's. The defaults are K=1, NODES=3, TERMS=3, WRITES=1, CHANGES=2, WIPES=1.
@@ -37,20 +43,35 @@
        -DREADS -DWRITES=0                                      650,409   with leases
        -DCOPIES -DWRITES=0                                   1,254,174   see below
        -DMOVE                                                   82,096   rule 22
+       -DDIVERGE -DCOPIES                                      108,675   rule 23
+       -DDIVERGE -DWRITES=0 -DCHANGES=2 -DTERMS=2               11,983
+       -DUNCLEAN -DWRITES=0 -DCHANGES=2                        686,307   rule 24
+       -DUNCLEAN -DCRASHES=2                                   847,488
+       -DDIVERGE -DUNCLEAN -DTERMS=2 -DCOPIES                  155,176
+       -DDIVERGE -DUNCLEAN -DTERMS=2 -DCRASHES=2               266,958
+       -DKEYS                                                   23,942   rule 26
 
    To keep these small, data that is not acknowledged arrives only as a candidate's copy, in `win`.
    That hides nothing, because a node with less data may do all that one with more may do.
    COPIES lets such data arrive at any time.
 
-   PLANTED MISTAKES. -DMISTAKE=NAME removes one rule. All twenty, listed below, give a
-   counter-example within the default bounds. Add -DREADS -DWRITES=0, or -DMOVE, where it says so.
+   PLANTED MISTAKES. -DMISTAKE=NAME removes one rule. All 37, listed below, give a
+   counter-example. Add the options that stand on the mistake's first line.
    -DWITNESS must give one, too: a run in which the group fails over, replaces an emptied member and
    serves again. With -DMOVE it is a run in which the slot moves.
 
+   Three mistakes show why rule 24 needs more than a flag in the vote:
+   - ALL_OF_FEW. A and B are the members. A adds C, commits with C, and loses those entries in a crash.
+     A and B then appear to be all members, but only C has the committed entries.
+   - START_UNACKED. Both holders of a write crash without damage, then diverge. No vote names the write.
+   - CLEAN_UNACKED. A node becomes clean by data that it has not acknowledged, then diverges.
+     Its vote is clean, but names less than it acknowledged before the crash.
+
    NOT CHECKED. Progress: that a leader is ever found, and how the group gets on with Sentinel and
    the cluster (rules 12, 19, 20). Bootstrapping, and switching on and off (17, 18): a run begins with a
-   bootstrapped group. Commit points and the paths of output (3, 4, 6, 7). Disks: files are complete or gone,
-   never torn. PSYNC's choice between a partial and a full sync. Clocks: a lease is assumed to end
+   bootstrapped group. Commit points and the paths of output (3, 4, 6, 7). Disks: damage other than a lost
+   suffix of the log. Rule 24's timeout, after which a loss is allowed. Which commands change which shards (26).
+   PSYNC's choice between a partial and a full sync. Clocks: a lease is assumed to end
    at the leader first. Gossip about slots. Anything beyond the bounds above. And the code. */
 
 #define BY_OFFSET          1    /* positions are compared by offset alone, as in today's elections */
@@ -67,18 +88,50 @@
 #define SWAP_AT_ONCE      12    /* rule 16: one membership both removes and adds */
 #define CHANGE_EARLY      13    /* rule 16: a membership does not wait for the one before */
 #define FIRST_UNCOMMITTED 14    /* rule 16: it waits, but not for the leader's first */
-#define NO_LEASE          15    /* with READS, rule 3: a leader answers reads without a lease */
-#define VOTE_IN_LEASE     16    /* with READS, rule 9: a node votes while its lease grant runs */
-#define GIVE_UP           17    /* with MOVE: the source serves again after a time limit, as today */
-#define GRANT_EARLY       18    /* with MOVE: the source grants before "leaving" is committed */
-#define FORGET_REFUSAL    19    /* with MOVE: the target says no, but does not end the import */
-#define ANSWER_EARLY      20    /* with MOVE: the target says yes before "taken" is committed */
+#define NO_LEASE          15    /* with -DREADS -DWRITES=0, rule 3: a leader answers reads without a lease */
+#define VOTE_IN_LEASE     16    /* with -DREADS -DWRITES=0, rule 9: a node votes while its lease grant runs */
+#define GIVE_UP           17    /* with -DMOVE: the source serves again after a time limit, as today */
+#define GRANT_EARLY       18    /* with -DMOVE: the source grants before "leaving" is committed */
+#define FORGET_REFUSAL    19    /* with -DMOVE: the target says no, but does not end the import */
+#define ANSWER_EARLY      20    /* with -DMOVE: the target says yes before "taken" is committed */
+#define VOTE_UNKNOWN      21    /* with -DDIVERGE -DCOPIES, rule 23: a vote names only the unknown position */
+#define LOAD_BELOW_ACK    22    /* with -DDIVERGE -DCOPIES, rule 23: a diverged node loads any snapshot */
+#define FORGET_ACK        23    /* with -DDIVERGE, rule 23: the acknowledged position is not on disk */
+#define NO_OWN_ACK        24    /* with -DDIVERGE -DCOPIES,
+                                   rule 23: a leader does not record its own acknowledgements */
+#define STAY_COUNTED      25    /* with -DDIVERGE -DCOPIES,
+                                   rule 23: a counted vote still counts after the candidate diverges */
+#define COUNT_UNCLEAN     26    /* with -DUNCLEAN, rule 24: another node's unclean vote counts as clean */
+#define OWN_VOTE_CLEAN    27    /* with -DUNCLEAN, rule 24: the candidate's unclean vote counts as clean */
+#define CLEAN_BY_RESTART  28    /* with -DUNCLEAN, rule 24: a clean restart makes a node clean */
+#define OLD_HEARTBEAT     29    /* with -DUNCLEAN, rule 24: a heartbeat from before the crash counts */
+#define OLD_LEADER        30    /* with -DUNCLEAN, rule 24: a heartbeat of a lower term counts */
+#define SKIP_UNCLEAN      31    /* with -DUNCLEAN -DTERMS=2 -DCRASHES=2,
+                                   rule 24: the candidate reaches only the clean voters' positions */
+#define ALL_OF_FEW        32    /* with -DUNCLEAN -DTERMS=2 -DWRITES=0 -DCHANGES=2,
+                                   rule 24: the votes of all members suffice though there are only 2K */
+#define START_UNACKED     33    /* with -DDIVERGE -DUNCLEAN -DTERMS=2 -DCRASHES=2 -DDAMAGED=0,
+                                   rule 24: the position loaded after a crash does not count as acknowledged */
+#define CLEAN_UNACKED     34    /* with -DDIVERGE -DUNCLEAN -DTERMS=2 -DCOPIES,
+                                   rule 24: the position that makes a node clean does not count as acknowledged */
+#define READ_INHERITED    35    /* with -DKEYS, rule 26: a read does not wait for the term's first entry */
+#define UNMARKED_CHANGE   36    /* with -DKEYS, rule 26: a change, such as an expiry, does not mark its shard */
+#define READ_UNLEASED     37    /* with -DKEYS, rule 26: a read of an untouched key needs no lease */
 
 #ifndef MISTAKE
 #define MISTAKE 0
 #endif
 
 #ifndef MOVE
+
+#if defined(DIVERGE) || defined(UNCLEAN) || defined(KEYS)
+#ifndef CHANGES
+#define CHANGES 0
+#endif
+#ifndef WIPES
+#define WIPES 0
+#endif
+#endif
 
 #ifndef K
 #define K 1                     /* min-sync-replicas */
@@ -100,12 +153,24 @@
 #ifndef WIPES
 #define WIPES 1                 /* restarts without data; NODES + WIPES <= 8 */
 #endif
+#ifndef CRASHES
+#define CRASHES 1               /* with UNCLEAN: unclean starts, with or without damage */
+#endif
+#ifndef DAMAGED
+#define DAMAGED K               /* with UNCLEAN: nodes that ever lose entries in a crash */
+#endif
+#ifdef KEYS
+#define READS
+#endif
 
 /* What the leader of a term has written. It stays after that leader has gone, so a candidate may
    copy it at any later time. A set of IDs is a bit mask. */
 typedef Log {
     byte term[LEN + 1];         /* the term in which each entry was written */
     byte members[LEN + 1];      /* the members, by the newest membership up to each entry */
+#ifdef KEYS
+    byte changed[LEN + 1];      /* the last change to the observed shard, up to each entry */
+#endif
     byte first, last            /* this term's first membership, and its last entry */
 }
 Log log[TERMS + 1];
@@ -116,6 +181,13 @@ typedef Node {
     byte term, size;            /* its data: the first `size` entries of log[term] */
     byte shown;                 /* the term that it reports: `term`, unless a mistake is planted */
     byte candidacy, votes, best; /* an election: its term, who voted, their highest position */
+#ifdef DIVERGE
+    byte acked;                 /* its highest acknowledged position */
+#endif
+#ifdef UNCLEAN
+    byte clean_at;              /* the position that makes it clean; 0 if it is clean */
+    byte unclean_votes;         /* the unclean ones among `votes` */
+#endif
     bool leads;
     byte membership, commit;          /* a leader's newest membership, and its commit offset */
     byte acks[LEN + 1];         /* who has acknowledged each entry to this leader */
@@ -124,6 +196,14 @@ typedef Node {
 Node node[NODES];
 
 byte writes, changes, wipes;
+#ifdef UNCLEAN
+byte crashes, damaged;          /* a count, and a set of IDs */
+#endif
+#ifdef KEYS
+/* One held read: its leader's ID, the entry whose value it returns, and its commit point. */
+byte reader, read_entry, read_point;
+bool read_is_stale;             /* a newer value was released before the read ran */
+#endif
 /* The longest log that clients have been told of. */
 byte released_term = 1, released_size = 1;
 
@@ -143,14 +223,53 @@ byte i, j, lent;                /* scratch, likewise */
 #define AGREES(t, index) (log[t].term[index] == log[released_term].term[index])
 #define HAS_ALL_RELEASED(x) (node[x].size >= released_size && AGREES(node[x].term, released_size))
 
+#define MAX(a, b) ((a) > (b) -> (a) : (b))
+
+/* NAMED is the position in a node's vote. A candidate's position cannot end below FLOOR, so `best`
+   omits votes up to there. */
+#ifdef DIVERGE
+#define NAMED(x) (MISTAKE == VOTE_UNKNOWN -> POSITION(x) : MAX(POSITION(x), node[x].acked))
+#define FLOOR(x) (MISTAKE == STAY_COUNTED -> POSITION(x) : node[x].acked)
+#define MAY_LOAD(x, position) (position >= node[x].acked || MISTAKE == LOAD_BELOW_ACK)
+#define IS_DIVERGED(x) (node[x].size == 0 && node[x].acked)
+#define RECORD_ACK(x, position) node[x].acked = MAX(node[x].acked, position)
+#else
+#define NAMED(x) POSITION(x)
+#define FLOOR(x) POSITION(x)
+#define MAY_LOAD(x, position) true
+#define IS_DIVERGED(x) false
+#define RECORD_ACK(x, position) skip
+#endif
+
+#define VOTES (node[n].votes | node[n].id)
+#ifdef UNCLEAN
+#define IS_UNCLEAN(x) (node[x].clean_at != 0)
+#define UNCLEAN_VOTES (node[n].unclean_votes | (IS_UNCLEAN(n) && MISTAKE != OWN_VOTE_CLEAN -> node[n].id : 0))
+#define ALL_VOTED ((ELECTORATE & ~VOTES) == 0 && (ONES(ELECTORATE) == FULL || MISTAKE == ALL_OF_FEW))
+#define IS_ELECTED (IS_QUORUM(VOTES & ~UNCLEAN_VOTES, ELECTORATE) || ALL_VOTED)
+#else
+#define IS_UNCLEAN(x) false
+#define IS_ELECTED IS_QUORUM(VOTES, ELECTORATE)
+#endif
+
 inline pick(v, low, high) { v = low; do :: v < high -> v++ :: break od; skip }
 
+inline end_read() { reader = 0; read_entry = 0; read_point = 0; read_is_stale = false }
+
 inline step_down(x) {
+#ifdef KEYS
+    if :: reader == node[x].id -> end_read() :: else fi;
+#endif
     node[x].leads = false; node[x].membership = 0; node[x].commit = 0; node[x].lease = 0;
     for (j : 0 .. LEN) { node[x].acks[j] = 0 }
 }
 
-inline end_candidacy(x) { node[x].candidacy = 0; node[x].votes = 0; node[x].best = 0 }
+inline end_candidacy(x) {
+#ifdef UNCLEAN
+    node[x].unclean_votes = 0;
+#endif
+    node[x].candidacy = 0; node[x].votes = 0; node[x].best = 0
+}
 
 inline raise_term(x, to) {
     if :: to > node[x].current_term -> node[x].current_term = to; step_down(x) :: else fi;
@@ -170,6 +289,9 @@ inline release(x) {
     for (j : node[x].commit + 1 .. node[x].size) {
         if
         :: j >= log[node[x].term].first && QUORUM(x, node[x].acks[j] | node[x].id) ->
+#if MISTAKE != NO_OWN_ACK
+            RECORD_ACK(x, AT(node[x].term, j));
+#endif
             node[x].commit = j
         :: else
         fi
@@ -189,6 +311,9 @@ inline release(x) {
 inline append(x, who) {
     j = who;
     node[x].size++;
+#ifdef KEYS
+    log[node[x].term].changed[node[x].size] = log[node[x].term].changed[node[x].size - 1];
+#endif
     log[node[x].term].last = node[x].size;
     log[node[x].term].term[node[x].size] = node[x].term;
     log[node[x].term].members[node[x].size] = j
@@ -200,13 +325,14 @@ inline load(x, from, to) { node[x].term = from; node[x].size = to; node[x].shown
 inline take() {
     t = node[m].term;
     if
-    :: (t >= node[n].current_term || MISTAKE == ACK_AFTER_VOTE) &&
+    :: (t >= node[n].current_term || MISTAKE == ACK_AFTER_VOTE) && MAY_LOAD(n, AT(t, k)) &&
        (AT(t, k) >= AT(node[n].term, node[n].size) || MISTAKE == OLDER_SNAPSHOT) ->
         raise_term(n, t);
         load(n, t, k);
+        RECORD_ACK(n, AT(t, k));
         for (j : log[t].first .. k) { node[m].acks[j] = node[m].acks[j] | node[n].id }
         release(m);
-        if :: node[n].best <= POSITION(n) -> node[n].best = 0 :: else fi
+        if :: node[n].best <= FLOOR(n) -> node[n].best = 0 :: else fi
     :: else
     fi
 }
@@ -220,9 +346,21 @@ inline vote() {
         if :: node[n].candidacy != t -> end_candidacy(n); node[n].candidacy = t :: else fi;
         raise_term(m, t);
         node[n].votes = node[n].votes | node[m].id;
-        if :: POSITION(m) > node[n].best && POSITION(m) > POSITION(n) -> node[n].best = POSITION(m) :: else fi
+#if defined(UNCLEAN) && MISTAKE != COUNT_UNCLEAN
+        if :: IS_UNCLEAN(m) -> node[n].unclean_votes = node[n].unclean_votes | node[m].id :: else fi;
+#endif
+        j = (MISTAKE == SKIP_UNCLEAN && IS_UNCLEAN(m) -> 0 : NAMED(m));
+        if :: j > node[n].best && j > FLOOR(n) -> node[n].best = j :: else fi
     :: else
     fi
+}
+
+/* The position stands in for the acknowledgements that node n has forgotten. */
+inline become_clean(position) {
+#if MISTAKE != CLEAN_UNACKED
+    RECORD_ACK(n, position);
+#endif
+    node[n].clean_at = 0
 }
 
 /* Candidate n copies k entries of term m, or keeps its own. Then it votes for itself and leads.
@@ -233,12 +371,18 @@ inline win() {
     if
     :: !lent && k > 0 && AT(m, k) >= AT(node[n].term, node[n].size) &&
        (RANK(m, k) >= node[n].best || node[n].best <= POSITION(n) || MISTAKE == NO_CATCH_UP) &&
-       IS_QUORUM(node[n].votes | node[n].id, ELECTORATE) &&
+       MAY_LOAD(n, AT(m, k)) && IS_ELECTED &&
        (log[t].last == 0 || MISTAKE == 0 || MISTAKE == VOTE_TWICE) ->
         load(n, m, k);
         if :: log[t].last != 0 -> assert(!TWO_LEADERS_IN_A_TERM) :: else fi;
         if :: MISTAKE == 0 && t > released_term && !HAS_ALL_RELEASED(n) -> assert(!LEADER_LACKS_A_WRITE) :: else fi;
         for (j : 1 .. k) { log[t].term[j] = log[m].term[j]; log[t].members[j] = log[m].members[j] }
+#ifdef KEYS
+        for (j : 1 .. k) { log[t].changed[j] = log[m].changed[j] }
+#endif
+#ifdef UNCLEAN
+        if :: IS_UNCLEAN(n) -> become_clean(AT(m, k)) :: else fi;
+#endif
         raise_term(n, t);
         load(n, t, k);
         append(n, MEMBERS(n));
@@ -270,6 +414,11 @@ inline change() {
 /* Node n is demoted, gives up, or restarts with complete files. */
 inline restart() {
     step_down(n); end_candidacy(n);
+#if MISTAKE == FORGET_ACK
+    if :: IS_DIVERGED(n) -> node[n].acked = 0 :: else fi;
+#elif MISTAKE == CLEAN_BY_RESTART
+    node[n].clean_at = 0;
+#endif
     if :: MISTAKE == FORGET_VOTE -> node[n].current_term = node[n].term :: else fi
 }
 
@@ -279,8 +428,46 @@ inline drop_data() { restart(); load(n, 0, 0) }
 inline wipe() {
     drop_data();
     node[n].current_term = 0;
+#ifdef DIVERGE
+    node[n].acked = 0;
+#endif
+#ifdef UNCLEAN
+    node[n].clean_at = 0;
+#endif
     if :: MISTAKE != KEEP_ID -> node[n].id = 1 << (NODES + wipes) :: else fi;
     wipes++
+}
+
+/* Node n crashes and keeps k entries. `clean_at` becomes the lowest position that a leader of at
+   least its current term can name from now on. That covers every heartbeat, however late. */
+inline crash() {
+    restart();
+    if :: k < node[n].size -> damaged = damaged | node[n].id :: else fi;
+    t = log[node[n].term].term[k];
+#ifdef DIVERGE
+    /* Only a diverged node has its acknowledged position on disk. */
+    if :: !IS_DIVERGED(n) -> node[n].acked = (MISTAKE == START_UNACKED -> 0 : AT(t, k)) :: else fi;
+#endif
+    load(n, t, k);
+    t = node[n].current_term;
+#if MISTAKE == OLD_LEADER
+    for (j : 0 .. NODES - 1) { if :: node[j].leads && node[j].term < t -> t = node[j].term :: else fi }
+#endif
+    node[n].clean_at = AT(t, (MISTAKE == OLD_HEARTBEAT -> log[t].first : log[t].last));
+    crashes++
+}
+
+/* Leader n reads a key of the observed shard. Only changes of its own term have marked the shard. */
+inline read() {
+    t = node[n].term;
+    reader = node[n].id;
+    read_entry = log[t].changed[node[n].size];
+    j = log[released_term].changed[released_size];
+    read_is_stale = (read_entry < j || !AGREES(t, j));
+    if
+    :: read_entry > log[t].first && MISTAKE != UNMARKED_CHANGE -> read_point = read_entry
+    :: else -> read_point = (MISTAKE == READ_INHERITED -> 0 : log[t].first)
+    fi
 }
 
 /* Node m answers a heartbeat of leader n. */
@@ -294,6 +481,17 @@ inline heartbeat() {
 }
 
 inline end_step() {
+#ifdef KEYS
+    for (i : 0 .. NODES - 1) {
+        if
+        :: reader == node[i].id && node[i].commit >= read_point ->
+            if :: read_is_stale -> assert(!STALE_READ) :: else fi;
+            if :: read_entry > released_size || !AGREES(node[i].term, read_entry) -> assert(!UNCOMMITTED_READ) :: else fi;
+            end_read()
+        :: else
+        fi
+    }
+#endif
 #ifdef READS
     for (i : 0 .. NODES - 1) {
         if
@@ -316,7 +514,7 @@ inline end_step() {
 
 /* The names of the failures, as pan prints them. */
 byte WRITE_LOST = 1, STALE_READ = 1, TWO_LEADERS_IN_A_TERM = 1, LEADER_LACKS_A_WRITE = 1,
-     GROUP_IS_WHOLE_AGAIN = 1;
+     UNCOMMITTED_READ = 1, GROUP_IS_WHOLE_AGAIN = 1;
 
 #define STEP(name, action) d_step { printf(name); printf(" n=%d m=%d t=%d k=%d\n", n, m, t, k); action; end_step() }
 
@@ -325,6 +523,7 @@ active proctype group() {
         log[1].first = 1; log[1].last = 1; log[1].term[1] = 1; log[1].members[1] = (1 << FULL) - 1;
         for (i : 0 .. NODES - 1) { node[i].id = 1 << i }
         for (i : 0 .. FULL - 1) { node[i].current_term = 1; node[i].term = 1; node[i].shown = 1; node[i].size = 1 }
+        for (i : 0 .. FULL - 1) { RECORD_ACK(i, AT(1, 1)) }
         node[0].leads = true; node[0].membership = 1; node[0].commit = 1; i = 0
     }
     do
@@ -333,7 +532,8 @@ active proctype group() {
         if
         :: pick(m, 0, NODES - 1);
             if
-            :: m != n && node[m].leads && (node[m].commit < node[m].size || MISTAKE == OLDER_SNAPSHOT) ->
+            :: m != n && node[m].leads &&
+               (node[m].commit < node[m].size || IS_DIVERGED(n) || IS_UNCLEAN(n) || MISTAKE == OLDER_SNAPSHOT) ->
                 pick(k, log[node[m].term].first, node[m].size); STEP("take", take())
             :: m != n && !node[n].leads && node[n].current_term < TERMS ->
                 pick(t, node[n].current_term + 1, TERMS); STEP("vote", vote())
@@ -352,10 +552,27 @@ active proctype group() {
         :: node[n].leads -> pick(m, 0, NODES - 1); STEP("heartbeat", heartbeat())
         :: node[n].lease -> pick(k, 0, NODES + wipes - 1); STEP("lapse", node[n].lease = node[n].lease & ~(1 << k))
 #endif
+#ifdef DIVERGE
+        /* A candidate keeps its votes. */
+        :: !node[n].leads && node[n].size -> STEP("diverge", load(n, 0, 0))
+#endif
+#ifdef UNCLEAN
+        :: crashes < CRASHES && node[n].current_term ->
+            pick(k, (ONES(damaged | node[n].id) <= DAMAGED -> 0 : node[n].size), node[n].size); STEP("crash", crash())
+        :: IS_UNCLEAN(n) && POSITION(n) >= node[n].clean_at ->
+            STEP("clean", t = node[n].clean_at; become_clean(t))
+#endif
+#ifdef KEYS
+        /* A plain `write` changes another shard. */
+        :: node[n].leads && writes < WRITES ->
+            STEP("write to the shard", write(); log[node[n].term].changed[node[n].size] = node[n].size)
+        :: node[n].leads && !reader && (QUORUM(n, node[n].lease | node[n].id) || MISTAKE == READ_UNLEASED) ->
+            STEP("read", read())
+#endif
 #ifdef COPIES
         :: !node[n].leads ->
             pick(t, node[n].term, TERMS); pick(k, log[t].first, log[t].last);
-            STEP("copy", if :: k && AT(t, k) > POSITION(n) -> raise_term(n, t); load(n, t, k) :: else fi)
+            STEP("copy", if :: k && AT(t, k) > POSITION(n) && MAY_LOAD(n, AT(t, k)) -> raise_term(n, t); load(n, t, k) :: else fi)
 #endif
 #if MISTAKE == VOTE_EMPTY
         /* Without the mistake a node is silent while it loads, so a full sync is one `take`. */
