@@ -237,6 +237,11 @@ impl Machine {
             return now;
         }
 
+        // An outdated membership may have no quorum left, and sentinels demote no server that is down.
+        if self.is_recent(self.deposed_at) {
+            return now;
+        }
+
         membership.quorum_value(|member| self.answered_at(member.id))
     }
 
