@@ -113,6 +113,9 @@ const SECOND_TIER: &[Stage] = &[
             step("seeds", "a thousand seeds, each run twice", |_| {
                 simulate(&["--from=0", "--count=1000", "--twice"])
             }),
+            step("kubernetes", "seeds with new addresses, slow links and damaged files", |_| {
+                simulate(&["--kubernetes", "--from=0", "--count=300"])
+            }),
             step("mutations", "each planted bug, which a seed must find", mutations),
             step("model", "the model of synchronous replication, under Spin", crate::model::check),
         ],

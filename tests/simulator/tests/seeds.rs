@@ -23,6 +23,12 @@ fn seeds_pass_and_are_reproducible() {
     assert!(has_passed, "{text}");
 }
 
+#[test]
+fn seeds_on_kubernetes_pass_and_are_reproducible() {
+    let (has_passed, text) = simulate("--kubernetes --from 18 --count 8 --twice");
+    assert!(has_passed, "{text}");
+}
+
 /// `OCHRE_PLANT=all` tries all of them.
 #[test]
 fn random_seeds_find_planted_faults() {

@@ -2,6 +2,9 @@
 //!
 //! The simulation tries random faults, and the step `partitions` real networks.
 
+mod healing;
+mod load;
+
 use std::time::Duration;
 
 use ochre_testkit::time::sleep;
