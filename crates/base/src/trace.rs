@@ -37,7 +37,7 @@ pub enum Trace {
     ConnectingToPrimary { host: String },
     /// The primary has answered PSYNC with a full synchronization.
     FullSyncStarted,
-    /// The replica at `host` could resume, but the backlog no longer has the `bytes` that it lacks.
+    /// The backlog lacks the last `bytes`, which a replica needs. `host` is its announced name, if any.
     BacklogMissed { host: String, bytes: u64 },
     /// A replica begins to load its primary's snapshot.
     FullSyncLoading,

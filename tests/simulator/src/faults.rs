@@ -245,7 +245,13 @@ pub(crate) fn strike(run: &'static Run, dice: &mut Dice) {
         if run.plan.sync_replicas > 0 && ends_ids(run, fault) && !dice.one_in(8) {
             victims.truncate(1);
         }
+        // Damage matters most if the other nodes crash too, and return one by one.
+        if fault == Fault::Damage && !ends_ids(run, fault) && !dice.one_in(3) {
+            victims = [run.with_role(Role::Primary), run.with_role(Role::Replica)].concat();
+        }
+
         for &node in &victims {
+            let length = if fault == Fault::Damage { dice.time(seconds(3)) } else { length };
             let old = old_images[node].clone();
             let blow = Blow { run, node, length, victims: victims.clone(), old };
             let mut dice = dice.split();

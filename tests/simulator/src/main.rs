@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_simulator::plan::{Topology, is_synchronous, may_diverge};
-use ochre_simulator::planted::{NEED_DIVERGENCE, PLANTED, PLANTED_IN_GROUPS};
+use ochre_simulator::planted::{
+    self, NEED_DIVERGENCE, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES,
+};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -59,8 +61,7 @@ fn parse() -> Result<Options> {
             _ => return Err(argument.unexpected().into()),
         }
     }
-    let names =
-        BTreeSet::from_iter(PLANTED.iter().chain(PLANTED_IN_GROUPS).map(|(name, ..)| *name));
+    let names = BTreeSet::from_iter(planted::all().map(|(name, ..)| *name));
     ensure!(options.planted.is_none_or(|it| names.contains(it)), "--plant takes one of {names:?}");
     ensure!((0..1000).any(|seed| options.wants(seed)), "no such topology: see --help");
     Ok(options)
@@ -69,9 +70,16 @@ fn parse() -> Result<Options> {
 impl Options {
     fn wants(&self, seed: u64) -> bool {
         let topology = format!("{:?}", Topology::of(seed));
-        let planted = if is_synchronous(seed) { PLANTED_IN_GROUPS } else { PLANTED };
+        let planted = if self.on_kubernetes {
+            PLANTED_ON_KUBERNETES
+        } else if is_synchronous(seed) {
+            PLANTED_IN_GROUPS
+        } else {
+            PLANTED
+        };
         let has_fault = |fault| {
             planted.iter().any(|(name, it, ..)| *name == fault && *it == Topology::of(seed))
+                && (!self.on_kubernetes || planted::may_show_on_kubernetes(fault, seed))
         };
         let needs_divergence = self.planted.is_some_and(|fault| NEED_DIVERGENCE.contains(&fault));
         let has_electors = Topology::of(seed) >= Topology::Sentinel;

@@ -1,5 +1,9 @@
 //! The faults that `--plant` can put back. Each is a `plant!` in the server's sources.
 
+use crate::dice::Dice;
+use crate::faults::Fault;
+use crate::kubernetes;
+use crate::plan::Plan;
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 
 /// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
@@ -53,6 +57,35 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
     ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 2336),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
+
+/// Like [`PLANTED_IN_GROUPS`], for `--kubernetes`.
+pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
+    ("TrustUnclean", Sentinel, &["linearizable"], 0),
+    ("NoRetention", Sentinel, &["full-sync"], 0),
+    ("IgnoreProgress", Sentinel, &["disconnect"], 234),
+    ("NoReserve", Sentinel, &["liveness"], 24),
+];
+
+/// All planted faults.
+pub fn all() -> impl Iterator<Item = &'static Planted> {
+    PLANTED.iter().chain(PLANTED_IN_GROUPS).chain(PLANTED_ON_KUBERNETES)
+}
+
+/// Whether a seed's plan has what one of [`PLANTED_ON_KUBERNETES`] needs. A search skips the others.
+pub fn may_show_on_kubernetes(fault: &str, seed: u64) -> bool {
+    let dice = &mut Dice::new(seed);
+    let mut plan = Plan::new(seed, dice);
+    kubernetes::adapt(&mut plan, dice);
+
+    let has_lag = |it: kubernetes::Kubernetes| it.has_loader && it.has_slow_links;
+    plan.sync_replicas > 0
+        && plan.kubernetes.is_some_and(|kubernetes| match fault {
+            "TrustUnclean" => plan.faults == [Fault::Damage] && has_lag(kubernetes),
+            "NoReserve" => kubernetes.has_flood,
+            "NoRetention" => has_lag(kubernetes) && kubernetes.replica_limit > 1 << 20,
+            _ => has_lag(kubernetes),
+        })
+}
 
 /// The faults that only a diverged replica can show. A search skips the seeds without one.
 pub const NEED_DIVERGENCE: &[&str] =

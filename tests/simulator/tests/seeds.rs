@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use ochre_simulator::planted::{PLANTED, PLANTED_IN_GROUPS};
+use ochre_simulator::planted::{self, PLANTED_ON_KUBERNETES};
 
 /// The faults that the first tier tries. Few seeds find them.
 const QUICK: usize = 3;
@@ -33,16 +33,18 @@ fn seeds_on_kubernetes_pass_and_are_reproducible() {
 #[test]
 fn random_seeds_find_planted_faults() {
     let count = if std::env::var_os("OCHRE_PLANT").is_some() { usize::MAX } else { QUICK };
-    for (fault, topology, rules, from) in PLANTED.iter().chain(PLANTED_IN_GROUPS).take(count) {
+    for (fault, topology, rules, from) in planted::all().take(count) {
+        let is_on_kubernetes = PLANTED_ON_KUBERNETES.iter().any(|(name, ..)| name == fault);
+        let world = if is_on_kubernetes { " --kubernetes" } else { "" };
         let (_, text) = simulate(&format!(
-            "--from {from} --count 3000 --topology {topology:?} --plant {fault}"
+            "--from {from} --count 3000 --topology {topology:?} --plant {fault}{world}"
         ));
         let failure = text.lines().find(|line| line.starts_with("seed ")).unwrap_or_default();
         println!("{fault}: {failure}");
         let rule = failure.split(": ").nth(1).unwrap_or_default();
         assert!(rules.contains(&rule), "{fault} was not found:\n{text}");
         let seed = failure.split([' ', ':']).nth(1).unwrap();
-        let (has_passed, text) = simulate(&format!("--from {seed} --count 1"));
+        let (has_passed, text) = simulate(&format!("--from {seed} --count 1{world}"));
         assert!(has_passed, "the seed fails without {fault} too:\n{text}");
     }
 }

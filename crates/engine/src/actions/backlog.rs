@@ -4,6 +4,7 @@
 //! The limit is the hard `client-output-buffer-limit` of replicas. In a group, two parts of the log do
 //! not count: the uncommitted one, which back-pressure bounds, and one write of any size.
 
+use ochre_base::plant;
 use ochre_config::Settings;
 use ochre_config::special::CLASS_REPLICA;
 
@@ -41,6 +42,7 @@ pub fn is_too_far_behind(
 
 /// Keeps the log that a live member lacks, and releases the rest.
 pub fn retain_for_members(engine: &Engine) {
+    plant!(NoRetention, return);
     let Some(needed) = group::with(engine, |machine| machine.retain_from()) else {
         return engine.log.unpin(PIN);
     };

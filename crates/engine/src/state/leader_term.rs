@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::{Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
 use ochre_base::clock::{AtomicBootTime, BootTime, Millis};
+use ochre_base::plant;
 use ochre_base::slot::SLOTS;
 use ochre_cluster::SlotSet;
 use ochre_keyspace::log::ReplicationLog;
@@ -225,8 +226,9 @@ impl HeldOutput {
         }
 
         while let Some(part) = self.parts.front() {
-            let progress_at =
+            let mut progress_at =
                 part.commit_point.leader_term.progress_at.load(SeqCst).max(part.since);
+            plant!(IgnoreProgress, progress_at = part.since);
             match part.commit_point.outcome() {
                 Outcome::Committed => {}
                 Outcome::Waiting if now - progress_at < timeout_ms => return Outcome::Waiting,

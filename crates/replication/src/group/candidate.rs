@@ -47,6 +47,7 @@ impl Vote {
     fn of(voter: Status) -> Self {
         let mut position = voter.position.max(voter.acknowledged);
         plant!(VoteUnknown, position = voter.position);
+        plant!(TrustUnclean, return Self { position, is_unclean: false });
         Self { position, is_unclean: voter.is_unclean }
     }
 }

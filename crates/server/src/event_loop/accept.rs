@@ -15,6 +15,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
+use ochre_base::plant;
 use ochre_config::Settings;
 use ochre_config::snapshot::TlsUser;
 use ochre_engine::engine::Engine;
@@ -198,6 +199,7 @@ impl EventLoop {
 
         let info = Arc::new(info);
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
+            plant!(NoReserve, return self.reject(&mut socket, TOO_MANY));
             // A group serves nobody unless its members and sentinels can connect.
             if !self.engine.group.is_on() {
                 return self.reject(&mut socket, TOO_MANY);

@@ -40,8 +40,9 @@ pub(super) fn check(plan: &Plan, kubernetes: Kubernetes, history: &History, verd
             let Trace::BacklogMissed { host, bytes } = &event.trace else { continue };
             let Some(replica) = node_at(host) else { continue };
 
-            // A node that has moved cannot be told by its address, so any of its faults is an excuse.
-            let mut troubles = history.troubles.iter().filter(|it| it.cause != Cause::Operator);
+            let troubles = history.troubles_in(Duration::ZERO..event.time);
+            let mut troubles =
+                troubles.filter(|it| ![Cause::Operator, Cause::Forced].contains(&it.cause));
             let has_excuse = troubles.any(|it| [replica, life.node].contains(&it.node));
             if *bytes < kubernetes.replica_limit / 2 && !has_excuse {
                 let text = format!("node {} lacks {bytes} bytes for node {replica}", life.node);

@@ -96,8 +96,10 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         return Ok(());
     }
     if let Some(from) = from.filter(|from| lineage.passes(args[1], *from)) {
-        let bytes = || engine.log.end().saturating_sub(from);
-        trace::emit(|| Trace::BacklogMissed { host: cx.session.info.addr.clone(), bytes: bytes() });
+        trace::emit(|| Trace::BacklogMissed {
+            host: cx.session.replconf_options.ip.clone().unwrap_or_default(),
+            bytes: engine.log.end().saturating_sub(from),
+        });
     }
     // The ID `?` asks for a full synchronization, so nothing was refused.
     if args[1] != b"?" {
