@@ -14,16 +14,12 @@ import sys
 import time
 from pathlib import Path
 
-import yaml
+sys.dont_write_bytecode = True
+from runtime import PASSWORD, UNSHARE, Container, create_network, pods_of, render, run, stop_all
 
 DIST = Path(sys.argv[1]).resolve()
 WORK = DIST.with_name("containers")
-PASSWORD = "open-sesame"
-
-
-def run(*words, **options):
-    words = [str(word) for word in words]
-    return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True, **options).stdout.strip()
+CHART = next(DIST.glob("ochre-*.tgz"))
 
 
 def eventually(what, is_so):
@@ -39,71 +35,6 @@ def build_image():
     run(*buildah, "build", "--quiet", "--isolation", "chroot", "--tag", "ochre", DIST / "image")
     settings = json.loads(run(*buildah, "inspect", "--type", "image", "ochre"))["OCIv1"]["config"]
     return Path(run(*buildah, "mount", run(*buildah, "from", "--pull-never", "ochre"))), settings
-
-
-class Container:
-    """Has a new address at each start, as a pod does. Its volume stays."""
-
-    all = []
-    addresses = 0
-
-    def __init__(self, names, args, env=None, files=None):
-        self.names, self.args, self.process, self.address = names, args, None, None
-        self.env = dict(pair.split("=", 1) for pair in SETTINGS["Env"]) | (env or {})
-        self.root = WORK / f"{len(Container.all)}-{names[0]}"
-        run("cp", "-al", IMAGE, self.root)
-        for path, text in (files or {}).items():
-            (self.root / path[1:]).parent.mkdir(parents=True, exist_ok=True)
-            (self.root / path[1:]).write_text(text)
-        for name in ("dev", "proc"):
-            run("mount", "--mkdir", "--bind", f"/{name}", self.root / name)
-        Container.all.append(self)
-
-    def connect(self):
-        Container.addresses += 1
-        self.network, self.address = f"n{Container.addresses}", f"10.9.0.{Container.addresses + 1}"
-        run("ip", "netns", "add", self.network)
-        run("ip", "link", "add", self.network, "type", "veth", "peer", "eth0", "netns", self.network)
-        run("ip", "link", "set", self.network, "up", "master", "switch")
-        run("ip", "-n", self.network, "-batch", "-", input=f"link set lo up\nlink set eth0 up\naddr add {self.address}/24 dev eth0\n")
-        hosts = "".join(f"{it.address} {' '.join(it.names)}\n" for it in Container.all if it.address)
-        for it in Container.all:
-            (it.root / "etc/hosts").write_text("127.0.0.1 localhost\n" + hosts)
-
-    def command(self, words):
-        user, group = SETTINGS["User"].split(":")
-        place = [f"--root={self.root}", f"--wd={SETTINGS['WorkingDir']}", f"--setuid={user}", f"--setgid={group}"]
-        return [shutil.which("nsenter"), f"--net=/run/netns/{self.network}", shutil.which("unshare"), "--cgroup", *place, *words]
-
-    def start(self):
-        self.connect()
-        with open(f"{self.root}.log", "a") as log:
-            words = self.command(SETTINGS["Entrypoint"] + (self.args or SETTINGS["Cmd"]))
-            self.process = subprocess.Popen(words, env=self.env, stdout=log, stderr=log)
-        return self
-
-    def execute(self, words):
-        return subprocess.run(self.command(words), env=self.env, capture_output=True, text=True)
-
-    def cli(self, line):
-        return self.execute(["ochre-cli", *line.split()]).stdout.strip()
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(120) == 0, self.root
-        run("ip", "link", "delete", self.network)
-        self.address = None
-
-    def probe(self, path):
-        with_curl = ["curl", "--noproxy", "*", "--fail", "--silent", f"http://{self.address}:9121{path}"]
-        return subprocess.run(with_curl, stdout=subprocess.DEVNULL).returncode == 0
-
-
-def stop_all():
-    for container in Container.all:
-        if container.address:
-            container.process.kill()
-            container.address = None
 
 
 def check_command_lines():
@@ -144,21 +75,18 @@ def from_compose(mode, sync):
 
 
 def from_helm(mode, sync):
-    chart, values = next(DIST.glob("ochre-*.tgz")), ["--set", f"mode={mode},passwordSecret=secret,podMonitor=true"]
-    values += ["--set", f"minSyncReplicas={sync}"]
-    run("helm", "lint", "--strict", chart, *values)
-    objects = [it for it in yaml.safe_load_all(run("helm", "template", "db", chart, *values)) if it]
-    files = {f"/etc/ochre/{name}": text for it in objects if it["kind"] == "ConfigMap" for name, text in it["data"].items()}
-    for it in (it for it in objects if it["kind"] in ("StatefulSet", "Job")):
-        group, (spec,) = it["metadata"]["name"], it["spec"]["template"]["spec"]["containers"]
-        for index in range(it["spec"].get("replicas", 1)):
-            pod, env = f"{group}-{index}", {}
-            expand = lambda text: re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], text)
-            for variable in spec["env"]:
-                source = variable.get("valueFrom", {})
-                env[variable["name"]] = pod if "fieldRef" in source else PASSWORD if source else expand(variable["value"])
-            names = [f"{pod}.{group}.default.svc.cluster.local", group]
-            yield Container(names, [expand(word) for word in spec["args"]], env, files), spec
+    for names, args, env, files, spec in pods_of(render(CHART, f"mode={mode},minSyncReplicas={sync},podMonitor=true")):
+        yield Container(names, args, env, files), spec
+
+
+def check_placement(mode):
+    """The pods of a StatefulSet exclude each other from a host only with minSyncReplicas and separateHosts."""
+    cases = {"minSyncReplicas=0": False, "minSyncReplicas=1": True, "minSyncReplicas=1,separateHosts=false": False}
+    for values, is_separate in cases.items():
+        for spec in (it["spec"] for it in render(CHART, f"mode={mode},{values}") if it["kind"] == "StatefulSet"):
+            rule = {"topologyKey": "kubernetes.io/hostname", "labelSelector": spec["selector"]}
+            affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [rule]}}
+            assert spec["template"]["spec"].get("affinity") == (affinity if is_separate else None), values
 
 
 def check_deployment(mode, sync, parts):
@@ -195,19 +123,22 @@ def check_deployment(mode, sync, parts):
     first.start()
     eventually("it has the data", lambda: "kept" == first.cli("-c get b") == last.cli("-c get b"))
     eventually("it follows its successor", lambda: is_whole() and (mode == "single" or is_linked(first)))
+    for server in servers:
+        assert server.cli("config get appendonly").split()[1] == "yes"
+        assert server.cli("config get appendfsync").split()[1] == ("always" if sync else "everysec")
     stop_all()
 
 
 if "IS_INSIDE" not in os.environ:
     shutil.rmtree(WORK, ignore_errors=True)
-    # All processes, networks and mounts end with these namespaces.
-    inside = ["unshare", "--net", "--mount-proc", "--pid", "--fork", "--kill-child", *sys.argv]
-    os.execvpe("unshare", inside, os.environ | {"IS_INSIDE": "1"})
+    os.execvpe("unshare", UNSHARE + sys.argv, os.environ | {"IS_INSIDE": "1"})
 
-os.makedirs("/run/netns", exist_ok=True)
-run("mount", "-t", "tmpfs", "networks", "/run/netns")
-run("ip", "-batch", "-", input="link add switch type bridge\naddr add 10.9.0.1/24 dev switch\nlink set switch up\n")
-IMAGE, SETTINGS = build_image()
+check_placement("sentinel")
+check_placement("cluster")
+
+create_network()
+Container.work = WORK
+Container.image, Container.settings = build_image()
 check_command_lines()
 check_limits()
 print("The image works.", flush=True)

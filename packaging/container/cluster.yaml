@@ -3,10 +3,11 @@
 # With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
 #
 # Once, after the first start: docker compose -f cluster.yaml run --rm create
+x-fsync: &fsync {source: "fsync-${OCHRE_SYNC:-0}", target: /fsync.conf}
 x-ochre: &ochre
   image: ochre
   environment: {OCHRECLI_AUTH: "${OCHRE_PASSWORD:?Set OCHRE_PASSWORD}"}
-  configs: [{source: node, target: /ochre.conf}]
+  configs: [{source: node, target: /ochre.conf}, *fsync]
   stop_grace_period: 5m
   restart: unless-stopped
 services:
@@ -54,9 +55,13 @@ services:
       ochre-cli --cluster create node-1:6379 node-2:6379 node-3:6379 node-4:6379 node-5:6379 node-6:6379
       node-7:6379 node-8:6379 node-9:6379 --cluster-replicas 2 --cluster-yes
 configs:
+  # OCHRE_SYNC selects one of these two. With `always`, a server that crashes stays a member of its group.
+  fsync-0: {content: appendfsync everysec}
+  fsync-1: {content: appendfsync always}
   node:
     content: |
       appendonly yes
+      include /fsync.conf
       min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"

@@ -3,6 +3,7 @@
 # With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
 #
 # The files under `configs` are used at the first start only. Later, each volume has the current roles.
+x-fsync: &fsync {source: "fsync-${OCHRE_SYNC:-0}", target: /fsync.conf}
 x-ochre: &ochre
   image: ochre
   environment: {OCHRE_INITIAL_CONFIG: /initial.conf, OCHRECLI_AUTH: "${OCHRE_PASSWORD:?Set OCHRE_PASSWORD}"}
@@ -12,17 +13,17 @@ services:
   server-1:
     <<: *ochre
     command: [/data/ochre.conf, --replica-announce-ip, server-1]
-    configs: [{source: primary, target: /initial.conf}]
+    configs: [{source: primary, target: /initial.conf}, *fsync]
     volumes: [server-1:/data]
   server-2:
     <<: *ochre
     command: [/data/ochre.conf, --replica-announce-ip, server-2]
-    configs: [{source: replica, target: /initial.conf}]
+    configs: [{source: replica, target: /initial.conf}, *fsync]
     volumes: [server-2:/data]
   server-3:
     <<: *ochre
     command: [/data/ochre.conf, --replica-announce-ip, server-3]
-    configs: [{source: replica, target: /initial.conf}]
+    configs: [{source: replica, target: /initial.conf}, *fsync]
     volumes: [server-3:/data]
   sentinel-1:
     <<: *ochre
@@ -40,15 +41,20 @@ services:
     configs: [{source: sentinel-3, target: /initial.conf}]
     volumes: [sentinel-3:/data]
 configs:
+  # OCHRE_SYNC selects one of these two. With `always`, a server that crashes stays a member of its group.
+  fsync-0: {content: appendfsync everysec}
+  fsync-1: {content: appendfsync always}
   primary:
     content: |
       appendonly yes
+      include /fsync.conf
       min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"
   replica:
     content: |
       appendonly yes
+      include /fsync.conf
       min-sync-replicas ${OCHRE_SYNC:-0}
       requirepass "${OCHRE_PASSWORD}"
       masterauth "${OCHRE_PASSWORD}"

@@ -16,8 +16,13 @@ config: |
   appendonly yes
 
 # With 1, a failover loses no acknowledged write: see docs/sync.md. Each primary then gets at least twice
-# as many replicas. On a running installation, switch by CONFIG SET first, and then change this value.
+# as many replicas. The servers use `appendonly yes` and `appendfsync always`, unless `config` overrides them.
+# On a running installation, switch by CONFIG SET first, and then change this value.
 minSyncReplicas: 0
+
+# With minSyncReplicas, no two servers share a host, and no two sentinels. By default that needs 3 hosts in
+# sentinel mode, and 9 in cluster mode. With false, pods may share a host, whose loss can then stop a group.
+separateHosts: true
 
 sentinel:
   # The name that clients ask the three sentinels for.

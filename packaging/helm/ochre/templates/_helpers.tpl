@@ -74,6 +74,14 @@ spec:
       terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds }}
       automountServiceAccountToken: false
       securityContext: {fsGroup: 999, fsGroupChangePolicy: OnRootMismatch}
+      {{- if and $values.minSyncReplicas $values.separateHosts }}
+      # In a cluster, this also separates the shards: a failover needs a majority of the primaries.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {matchLabels: {app.kubernetes.io/instance: {{ .name }}}}
+      {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

@@ -16,6 +16,11 @@ data:
     {{- else if .Values.minSyncReplicas }}
     {{- fail "minSyncReplicas needs the mode sentinel or cluster" }}
     {{- end }}
+    {{- if .Values.minSyncReplicas }}
+    # A server that crashes then stays a member of its group.
+    appendonly yes
+    appendfsync always
+    {{- end }}
     {{- .Values.config | nindent 4 }}
   {{- if eq .Values.mode "sentinel" }}
   # Each pod copies its file at its first start. From then on, its volume has its role.

@@ -1,7 +1,8 @@
 {{- $name := .Release.Name }}
 {{- $host := printf "$(POD).%s" (include "ochre.domain" (list . $name)) }}
 {{- $set := dict "root" . "name" $name "count" (include "ochre.servers" .) "port" 6379 }}
-{{- $set = merge $set (dict "size" .Values.storage.size "resources" .Values.resources "config" .Values.config) }}
+{{- $config := print .Values.config (.Values.minSyncReplicas | default "") }}
+{{- $set = merge $set (dict "size" .Values.storage.size "resources" .Values.resources "config" $config) }}
 {{- $args := list "/etc/ochre/ochre.conf" }}
 {{- if eq .Values.mode "sentinel" }}
 {{- $args = list "/data/ochre.conf" "--include" "/etc/ochre/ochre.conf" "--replica-announce-ip" $host }}
