@@ -34,10 +34,10 @@ class Refused(Exception):
 
 
 class Client:
-    def __init__(self, host, timeout=3):
-        self.socket = socket.create_connection((host, PORT), timeout)
+    def __init__(self, host, timeout=3, port=PORT, password=PASSWORD):
+        self.socket = socket.create_connection((host, port), timeout)
         self.file = self.socket.makefile("rb")
-        self.call(f"AUTH {PASSWORD}")
+        self.call(f"AUTH {password}")
 
     def reply(self):
         line = self.file.readline().decode()
@@ -68,15 +68,15 @@ def shell(command):
     subprocess.run(command, shell=True, check=True)
 
 
-def eventually(what, attempt):
-    deadline = time.monotonic() + 120
+def eventually(what, attempt, seconds=120, pause=0.1):
+    deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         try:
             if result := attempt():
                 return result
         except (OSError, Refused):
             pass
-        time.sleep(0.1)
+        time.sleep(pause)
     raise TimeoutError(what)
 
 
@@ -385,4 +385,5 @@ def main():
     shutil.rmtree(root)
 
 
-main()
+if __name__ == "__main__":
+    main()
