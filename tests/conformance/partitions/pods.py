@@ -228,7 +228,7 @@ class Deployment:
     def sees_all(self, sentinel):
         lists = ["MASTERS", "REPLICAS mymaster", "SENTINELS mymaster"]
         peers = [dict(zip(it[::2], it[1::2])) for name in lists for it in sentinel.call(f"SENTINEL {name}")]
-        healthy = [it for it in peers if it["flags"] in ("master", "slave", "sentinel") and it["runid"]]
+        healthy = [it for it in peers if it["runid"] and not {"s_down", "disconnected"} & set(it["flags"].split(","))]
         return len({it["runid"] for it in healthy}) >= len(self.pods) - 1
 
     def is_whole(self):
