@@ -6,7 +6,8 @@
 {{- $args := list "/etc/ochre/ochre.conf" }}
 {{- if eq .Values.mode "sentinel" }}
 {{- $args = list "/data/ochre.conf" "--include" "/etc/ochre/ochre.conf" "--replica-announce-ip" $host }}
-{{- $_ := set $set "preStop" (list "ochre-cli" "--hand-over" (printf "%s-sentinel:26379" $name)) }}
+{{- /* Without -t, the hook can wait minutes for a sentinel whose pod has just gone. */}}
+{{- $_ := set $set "preStop" (list "ochre-cli" "-t" "2" "--hand-over" (printf "%s-sentinel:26379" $name)) }}
 {{- else if eq .Values.mode "cluster" }}
 {{- $args = concat $args (list "--cluster-announce-hostname" $host) }}
 {{- end }}
