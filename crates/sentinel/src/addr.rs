@@ -1,7 +1,7 @@
 //! Instance addresses: the configured host and its resolved IP address.
 //!
 //! An instance with a name is known by that name, because its IP address may pass to another one.
-//! [`Host`] resolves names on discovery and on each reconnect. An unresolved name has an empty IP address.
+//! [`Host`] resolves a name when it is discovered. An unresolved name has an empty IP address.
 
 use std::net::IpAddr;
 

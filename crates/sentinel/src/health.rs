@@ -32,12 +32,10 @@ pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
 pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
     let script = primary.options.notification_script.clone();
     let mut changes: Vec<(bool, Instance)> = Vec::new();
-    let wrong_role = primary.node.role == Role::Replica
-        && core.now - primary.node.role_at
-            > primary
-                .options
-                .down_after
-                .saturating_add(primary.timeout(core.timing.info_period * 2));
+    let demotion_timeout =
+        primary.timeout(primary.options.down_after.saturating_add(core.timing.info_period * 2));
+    let wrong_role =
+        primary.node.role == Role::Replica && core.now - primary.node.role_at > demotion_timeout;
     let rebooting = primary.rebooted_at.is_some_and(|at| {
         core.now - at > primary.options.reboot_down_after && primary.options.reboot_down_after > 0
     });

@@ -1,40 +1,52 @@
 //! Finds out which server answers under a name.
 //!
 //! A server may return at a new address, and another one may get its old address. DNS learns of that
-//! late, so a link can lead to the wrong server. Three rules limit the harm:
+//! late, so a link can lead to the wrong server. Four rules limit the harm:
 //!
 //! - A new or silent link looks its name up again, and follows it.
 //! - REPLICAOF goes only to a server that has shown its run ID on that connection, and never tells a
 //!   server to follow itself.
+//! - A link to a sentinel ends if another one answers. That one's vote would count twice.
 //! - Two entries with one run ID are merged, once stale DNS cannot be the reason.
+
+use std::net::IpAddr;
 
 use ochre_base::clock::Millis;
 
 use crate::addr::Addr;
 use crate::link::{LinkId, Purpose, State};
 use crate::machine::Core;
-use crate::output::Level;
+use crate::output::{Level, Output};
 use crate::primary::{Node, Primary};
 use crate::schedule::server_command;
 
 /// The time for which an answer of DNS may be stale. Kubernetes caches one for 30 s.
 const STALE_DNS_MS: Millis = 40_000;
 
-/// Gives a node the present address of its name, and closes the links to another address.
-pub(crate) fn follow_name(core: &mut Core, node: &mut Node) {
+/// Looks the name of a node up, if its link may lead to the wrong address.
+pub(crate) fn look_up(core: &mut Core, node: &mut Node) {
     let now = core.now;
     let period = core.timing.ping_period;
     let Some(link) = core.links.get(&node.link) else { return };
 
     let is_silent = link.unanswered_since.is_some_and(|since| now - since > period / 2);
     let is_doubtful = is_silent || !is_settled(core, node.link);
-    let is_due = node.resolved_at.is_none_or(|at| now - at >= period);
+    let is_due = now >= node.next_lookup_at;
     if !node.addr.has_name() || !core.globals.resolve_hostnames || !is_doubtful || !is_due {
         return;
     }
 
-    node.resolved_at = Some(now);
-    let Some(ip) = core.host.resolve(&node.addr.host) else { return };
+    // While DNS is slow, the questions must not pile up. An answer shortens this wait.
+    node.next_lookup_at = now + STALE_DNS_MS;
+    core.out.push(Output::Resolve { host: node.addr.host.clone() });
+}
+
+/// Moves a node and its links, unless its name still has their address.
+pub(crate) fn follow_name(core: &mut Core, node: &mut Node, addresses: &[IpAddr]) {
+    node.next_lookup_at = core.now + core.timing.ping_period;
+    let has_stayed =
+        core.is_open(node.link) && node.addr.ip.parse().is_ok_and(|ip| addresses.contains(&ip));
+    let Some(ip) = addresses.first().filter(|_| !has_stayed) else { return };
     node.addr.ip = ip.to_string();
 
     for id in [node.link].into_iter().chain(node.subscription) {

@@ -154,6 +154,10 @@ fn apply_primary_info(core: &mut Core, primary: &mut Primary, facts: &Facts<'_>,
 
     crate::identity::merge(core, primary, &facts.replicas);
     for (host, port) in &facts.replicas {
+        // A lookup may block, so a known replica gets none.
+        if primary.replicas.contains_key(&format!("{host}:{port}")) {
+            continue;
+        }
         let Some(addr) = core.addr(host, *port) else { continue };
         if core.add_replica(primary, &addr) {
             let text = core.describe_replica(primary, &addr.key());
@@ -257,7 +261,9 @@ fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     if is_at(core, &replica.follows, &primary.node.addr) && replica.node.failover_since.is_none() {
         return;
     }
-    let wait = primary.options.failover_timeout;
+    // Even in a group, the hello messages about a failover need time to arrive.
+    let wait = primary.failover_timeout().max(core.timing.publish_period * 2);
+    let wait = wait.min(primary.options.failover_timeout);
     let since = core.now - replica.node.failover_since.unwrap_or(replica.follows_at);
     if since > wait
         && is_sane(core, primary)
@@ -311,7 +317,7 @@ pub(crate) fn is_at(core: &mut Core, follows: &(String, u16), addr: &Addr) -> bo
     if follows.0 == addr.host || follows.0 == addr.ip {
         return true;
     }
-    core.addr(&follows.0, follows.1).is_some_and(|other| other.is_same(addr))
+    core.addr(&follows.0, follows.1).is_some_and(|other| other.ip == addr.ip)
 }
 
 /// Whether the primary is healthy enough to point replicas at it.

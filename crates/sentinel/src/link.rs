@@ -57,6 +57,8 @@ pub(crate) enum Purpose {
     Ping,
     Info,
     Hello,
+    /// SENTINEL MYID, with the expected run ID.
+    Identify(String),
     /// An `is-master-down-by-addr` query, with the primary's name and the queried sentinel's run
     /// ID.
     Ask(String, String),

@@ -30,6 +30,11 @@ pub enum Output {
         /// TCP port.
         port: u16,
     },
+    /// Look a host name up without blocking, and pass the answer to [`crate::Sentinel::resolved`].
+    Resolve {
+        /// The host name.
+        host: String,
+    },
     /// Close a link, and report no further events for it.
     Close {
         /// The link's ID.

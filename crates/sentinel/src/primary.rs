@@ -61,8 +61,8 @@ pub struct Node {
     pub role_at: Millis,
     /// Time since which the server has reported a running FAILOVER command.
     pub failover_since: Option<Millis>,
-    /// Time of the last lookup of the instance's name.
-    pub(crate) resolved_at: Option<Millis>,
+    /// Earliest time of the next lookup of the instance's name.
+    pub(crate) next_lookup_at: Millis,
 }
 
 impl Node {
@@ -82,7 +82,7 @@ impl Node {
             role,
             role_at: now,
             failover_since: None,
-            resolved_at: None,
+            next_lookup_at: now,
         }
     }
 
@@ -304,8 +304,8 @@ impl Primary {
     /// Shortens a timeout if the servers form a synchronous group. There a second failover costs no
     /// data, and waiting costs availability.
     pub(crate) fn timeout(&self, usual: Millis) -> Millis {
-        let is_planned = self.is_failing_over() && self.failover.cause == Cause::Coordinated;
-        let is_group = self.replicas.values().any(|replica| replica.is_in_group);
+        let is_planned = self.is_failing_over() && self.failover.cause != Cause::Down;
+        let is_group = self.replicas.values().any(|it| it.is_in_group && !it.node.is_down());
         if is_group && !is_planned { usual.min(GROUP_TIMEOUT) } else { usual }
     }
 

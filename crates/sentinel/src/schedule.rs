@@ -60,7 +60,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn node(&self, core: &mut Core, node: &mut Node, part: Part, lags: bool) {
-        identity::follow_name(core, node);
+        identity::look_up(core, node);
         check_link(core, node.link, self.options.down_after);
         reopen(core, node.link);
         if let Some(id) = node.subscription {
@@ -224,6 +224,10 @@ pub(crate) fn send_handshake(core: &mut Core, primaries: &BTreeMap<String, Prima
     let role = if kind == Kind::Command { "cmd" } else { "pubsub" };
     let name = format!("sentinel-{mine}-{role}");
     core.send(id, Purpose::Other, &[&*command("client"), "SETNAME", &name]);
+
+    if let Target::Sentinel(_, run_id) = &target {
+        core.send(id, Purpose::Identify(run_id.clone()), &["SENTINEL", "MYID"]);
+    }
 
     match kind {
         Kind::Subscription => {

@@ -108,7 +108,11 @@ impl Sentinel {
         let epoch = u64::try_from(epoch).unwrap_or(0);
 
         let core = &mut self.core;
-        let asked = core.addr(host, port);
+        let is_known = self
+            .primaries
+            .values()
+            .any(|it| it.node.addr.host == host && it.node.addr.port == port);
+        let asked = if is_known { None } else { core.addr(host, port) };
         let is_it = |primary: &&mut Primary| {
             let addr = &primary.node.addr;
             addr.port == port

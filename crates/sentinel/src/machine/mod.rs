@@ -4,6 +4,7 @@
 //! monotonic clock of [`Now`]. The wall clock only detects suspensions and clock changes.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ochre_base::clock::{Millis, Now};
 use ochre_base::rng::Rng;
@@ -16,7 +17,7 @@ use crate::link::{Kind, Link, LinkId, Purpose, State, Target, encode};
 use crate::output::{Level, Output};
 use crate::primary::{Failover, Node, Options, Peer, Primary, Replica, Role, Step};
 use crate::scripts::{self, Ending, Scripts};
-use crate::{HELLO_CHANNEL, election, failover, health, hello, info, schedule};
+use crate::{HELLO_CHANNEL, election, failover, health, hello, identity, info, schedule};
 
 /// Intervals and timeouts in milliseconds, adjustable with SENTINEL DEBUG.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -546,6 +547,19 @@ impl Sentinel {
         50 + self.core.rng.below(50) as Millis
     }
 
+    /// Reports the addresses of a host name. There are none if the lookup has failed.
+    pub fn resolved(&mut self, host: &str, addresses: &[IpAddr]) {
+        for primary in self.primaries.values_mut() {
+            let replicas = primary.replicas.values_mut().map(|replica| &mut replica.node);
+            let peers = primary.sentinels.values_mut().map(|peer| &mut peer.node);
+            let nodes = replicas.chain(peers).chain([&mut primary.node]);
+
+            for node in nodes.filter(|node| node.addr.host == host) {
+                identity::follow_name(&mut self.core, node, addresses);
+            }
+        }
+    }
+
     /// Reports an open link. `local_ip` may be announced to other sentinels.
     pub fn connected(&mut self, now: Now, id: LinkId, local_ip: &str) {
         self.at(now);
@@ -603,6 +617,12 @@ impl Sentinel {
                     && let Some(primary) = self.primaries.get_mut(&name)
                 {
                     failover::refused(core, primary, &String::from_utf8_lossy(error));
+                }
+            }
+            // Before Redis 6.2, the answer is an error.
+            Purpose::Identify(run_id) => {
+                if value.error().is_none() && value.bytes() != Some(run_id.as_bytes()) {
+                    core.close_link(id);
                 }
             }
             Purpose::Hello | Purpose::Other => {}

@@ -24,10 +24,10 @@ use ochre_os::thread;
 
 use super::file::NodesFile;
 use super::link::Link;
-use super::names::Names;
 use super::settings;
 use crate::process::clock::Clock;
 use crate::process::{log, reason};
+use crate::sockets::names::Names;
 use crate::sockets::tls::Tls;
 
 const WAKER: Token = Token(usize::MAX);

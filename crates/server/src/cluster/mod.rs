@@ -5,8 +5,7 @@
 //! through [`ochre_cluster::Server`].
 //!
 //! - [`driver`]: the loop; [`link`](mod@link): connections; [`file`](mod@file): nodes.conf and its lock;
-//! - [`names`]: host names, looked up on a thread of their own; [`settings`]: the state machine's
-//!   configuration.
+//! - [`settings`]: the state machine's configuration.
 //!
 //! Failure: startup fails if nodes.conf is unreadable or locked, or the bus port is in use. A later
 //! failure to write nodes.conf exits the process, unless `cluster-config-save-behavior` is
@@ -15,7 +14,6 @@
 pub(crate) mod driver;
 mod file;
 mod link;
-mod names;
 mod settings;
 
 #[cfg(test)]

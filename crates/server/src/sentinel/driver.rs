@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
@@ -20,7 +21,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::sentinel;
 use ochre_observe::report::{Report, Table};
 use ochre_observe::{fields, parts};
-use ochre_os::poll::{Events, Poll, Registry, Token};
+use ochre_os::poll::{Events, Poll, Registry, Token, Waker};
 use ochre_os::sync::Mutex;
 use ochre_resp::Reply;
 use ochre_sentinel::config::LOG_LEVELS;
@@ -30,6 +31,7 @@ use super::file;
 use super::link::{Link, LinkEvent};
 use super::scripts::Scripts;
 use crate::process::{instance, log, reason};
+use crate::sockets::names::Names;
 use crate::sockets::tls::Tls;
 
 /// The levels in the order of [`LOG_LEVELS`].
@@ -53,6 +55,7 @@ struct Driver {
     /// Links whose last handshake failure has already been logged.
     strangers: BTreeSet<LinkId>,
     scripts: Scripts,
+    names: Names,
     /// The version of the users that the file has.
     saved_users: u64,
     /// The level that SENTINEL CONFIG SET has chosen, as an index of [`LEVELS`].
@@ -85,6 +88,7 @@ impl Watcher {
             links: BTreeMap::new(),
             strangers: BTreeSet::new(),
             scripts: Scripts::default(),
+            names: Names::start(Arc::new(Waker::new(poll.registry(), Token(usize::MAX))?))?,
             saved_users: engine.acl.version(),
             level: None,
             unsaved: false,
@@ -127,6 +131,10 @@ impl Watcher {
             }
             for event in events.iter() {
                 driver.on_link(event.token.0 as LinkId);
+            }
+            while let Some((host, addresses)) = driver.names.next() {
+                driver.machine.resolved(&host, &addresses);
+                driver.perform();
             }
             if driver.now_ms() >= next_tick {
                 next_tick = driver.tick();
@@ -290,6 +298,7 @@ impl Driver {
             for output in outputs {
                 match output {
                     Output::Open { link, ip, port } => self.open(link, &ip, port),
+                    Output::Resolve { host } => self.names.look_up(host),
                     Output::Close { link } => {
                         self.links.remove(&link);
                         self.strangers.remove(&link);

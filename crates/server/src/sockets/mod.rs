@@ -2,4 +2,5 @@
 
 pub(crate) mod guest;
 pub(crate) mod listening;
+pub(crate) mod names;
 pub(crate) mod tls;

@@ -15,11 +15,11 @@ use ochre_os::thread;
 const WAITING_MAX: usize = 1024;
 
 /// A host name and its resolved addresses.
-pub(super) type Found = (String, Vec<IpAddr>);
+pub(crate) type Found = (String, Vec<IpAddr>);
 
 /// Asynchronous host name resolver.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(crate) struct Names {
     asked: Sender<String>,
     /// Number of lookups whose results have not been taken yet.
     waiting: usize,
@@ -28,10 +28,10 @@ pub(super) struct Names {
 
 impl Names {
     /// Starts the thread. `waker` is called for each answer.
-    pub(super) fn start(waker: Arc<Waker>) -> io::Result<Self> {
+    pub(crate) fn start(waker: Arc<Waker>) -> io::Result<Self> {
         let (asked, questions) = channel::<String>();
         let (answers, found) = channel();
-        thread::spawn("cluster-names", move || {
+        thread::spawn("names", move || {
             while let Ok(host) = questions.recv() {
                 let addresses = ochre_os::net::resolve(&host, 0);
                 let addresses = addresses.map(|found| found.iter().map(|addr| addr.ip()).collect());
@@ -46,7 +46,7 @@ impl Names {
     }
 
     /// Queues a host name for resolution.
-    pub(super) fn look_up(&mut self, host: String) {
+    pub(crate) fn look_up(&mut self, host: String) {
         // If the queue is full, the state machine retries after the node timeout.
         if self.waiting < WAITING_MAX && self.asked.send(host).is_ok() {
             self.waiting += 1;
@@ -54,7 +54,7 @@ impl Names {
     }
 
     /// The next resolved name, if any.
-    pub(super) fn next(&mut self) -> Option<Found> {
+    pub(crate) fn next(&mut self) -> Option<Found> {
         let found = self.found.try_recv().ok()?;
         self.waiting -= 1;
         Some(found)
