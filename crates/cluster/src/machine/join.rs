@@ -214,7 +214,13 @@ impl Machine {
         let node = &mut self.nodes[key];
         let is_lost = node.facts.has_no_address || node.facts.health != Health::Up;
         let last = node.resolved_at.unwrap_or(started_at);
-        if is_lost && !node.facts.hostname.is_empty() && now - last >= timeout {
+        // Two nodes that have both moved find each other only by name.
+        let is_due = if node.heard_at.is_none() {
+            now - last >= 1000
+        } else {
+            is_lost && now - last >= timeout
+        };
+        if is_due && !node.facts.hostname.is_empty() {
             node.resolved_at = Some(now);
             self.out.push(Output::Resolve { host: node.facts.hostname.clone() });
         }
@@ -260,14 +266,21 @@ impl Machine {
         for key in self.nodes.keys() {
             let facts = &self.nodes[key].facts;
             let is_lost = facts.has_no_address || facts.health != Health::Up;
-            if key == self.me || facts.hostname != host || !is_lost {
+            if key == self.me
+                || facts.hostname != host
+                || !(is_lost || self.nodes[key].heard_at.is_none())
+            {
                 continue;
             }
             let known = facts.ip.parse::<IpAddr>().ok();
             if let Some(ip) = addresses.iter().find(|ip| Some(**ip) != known) {
                 let ports = self.order_ports(facts);
                 let bus_port = facts.bus_port;
-                self.move_node(key, &ip.to_string(), ports, bus_port);
+                if is_lost {
+                    self.move_node(key, &ip.to_string(), ports, bus_port);
+                } else {
+                    self.probe(*ip, bus_port);
+                }
             }
         }
     }
