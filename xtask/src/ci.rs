@@ -125,6 +125,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             step("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
             step("partitions", "failovers in network namespaces; needs root", partitions),
+            step("pods", "the chart's pods at changing addresses; needs root", pods),
             step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
         ],
     },
@@ -342,6 +343,16 @@ fn partitions(_: &mut Tally) -> Result<()> {
     script.arg(root().join("tests/conformance/partitions/run.py"));
     succeed(script.arg(cargo::target_dir().join("debug/ochre-server")))?;
     succeed(script.arg(install::peers_bin()?.join("valkey-server")).arg("sentinel:1"))
+}
+
+fn pods(_: &mut Tally) -> Result<()> {
+    install::pod_testers()?;
+    cargo::build_server()?;
+
+    // Debian's PyYAML belongs to Debian's Python.
+    let mut script = Command::new("/usr/bin/python3");
+    script.arg(root().join("tests/conformance/partitions/pods.py"));
+    succeed(script.arg(cargo::target_dir().join("debug")).env("PATH", install::search_path()?))
 }
 
 fn instructions(_: &mut Tally) -> Result<()> {

@@ -117,6 +117,18 @@ pub(crate) fn package_testers() -> Result<()> {
     conda_program("docker-compose", "docker-compose")
 }
 
+/// Installs the programs that run the chart's pods.
+pub(crate) fn pod_testers() -> Result<()> {
+    debian_packages(&["iproute2", "python3-yaml"])?;
+    conda_program("kubernetes-helm", "helm")
+}
+
+/// `PATH`, with the programs of the second tier first.
+pub(crate) fn search_path() -> Result<std::ffi::OsString> {
+    let parts = [peers_bin()?.into_os_string(), std::env::var_os("PATH").unwrap_or_default()];
+    Ok(parts.join(std::ffi::OsStr::new(":")))
+}
+
 fn conda_program(package: &str, program: &str) -> Result<()> {
     fs::create_dir_all(peers_bin()?)?;
     conda_package(package, [(program.to_owned(), program.to_owned())])

@@ -36,11 +36,11 @@ SLOTS = {"b": 3300, "c": 7365, "a": 15495}
 # Seconds between the end of a pod and the start of its successor.
 RESTART_DELAY = 1
 # Seconds after which a deployment counts as stuck.
-PATIENCE = 75
+TIMEOUT = 75
 
 
 def wait_until(what, attempt, pause=0.5):
-    return eventually(f"waited in vain until {what}", attempt, PATIENCE, pause)
+    return eventually(f"waited in vain until {what}", attempt, TIMEOUT, pause)
 
 
 def in_parallel(action, items):
@@ -192,7 +192,7 @@ class Deployment:
             pod.start()
             wait_until(f"{pod.name} answers", lambda: pod.call("INFO server"), 0.1)
         for job in self.jobs:
-            assert job.start().process.wait(PATIENCE) == 0, job.root
+            assert job.start().process.wait(TIMEOUT) == 0, job.root
 
         for writer in self.writers:
             writer.start()

@@ -55,9 +55,7 @@ pub(crate) fn run(is_quick: bool) -> Result<()> {
 pub(crate) fn check() -> Result<()> {
     run(true)?;
     install::package_testers()?;
-    let tools =
-        [install::peers_bin()?.into_os_string(), std::env::var_os("PATH").unwrap_or_default()];
-    let path = tools.join(std::ffi::OsStr::new(":"));
+    let path = install::search_path()?;
     for script in ["debian.sh", "containers.py"] {
         let mut check = Command::new(root().join("packaging/check").join(script));
         succeed(check.arg(root().join("target/dist")).env("PATH", &path))?;

@@ -4,6 +4,7 @@
 //! slow disk. A primary also has one thread `group-link` for each peer, which sends vote requests and
 //! heartbeats to that node's client port. Those threads take no lock of the data, so only the network
 //! ends a lease. In a cluster, the thread `group-slots` settles moves, and may wait for other groups.
+//! The thread `group-rejoin` brings nodes back that have lost their volumes.
 //!
 //! Failure: a link that breaks or falls silent is opened again. An error reply is logged once.
 
@@ -65,7 +66,7 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
         engine,
         services,
         links: BTreeMap::new(),
-        slot_keeper: None,
+        cluster_threads: None,
         has_disk_error: false,
     };
     match instance::spawn("group", move || driver.run()) {
@@ -91,8 +92,8 @@ struct Driver {
     services: Services,
     /// For each peer, whether its link has logged an error. A link ends when its entry is removed.
     links: BTreeMap<Address, Arc<AtomicBool>>,
-    /// Set once the thread `group-slots` runs. That thread ends when this is dropped.
-    slot_keeper: Option<Arc<()>>,
+    /// Set once the threads `group-slots` and `group-rejoin` run. They end when this is dropped.
+    cluster_threads: Option<Arc<()>>,
     has_disk_error: bool,
 }
 
@@ -125,7 +126,7 @@ impl Driver {
         group::with(engine, |machine| machine.tick(&replicas));
         backlog::retain_for_members(engine);
         self.update_links();
-        self.start_slot_keeper();
+        self.start_cluster_threads();
         membership::stop_writing(engine);
         let source = group::with(engine, |machine| machine.catch_up_source().cloned());
         engine.primary_link.copy_from(source.map(|Address { host, port }| Primary { host, port }));
@@ -182,18 +183,21 @@ impl Driver {
         }
     }
 
-    fn start_slot_keeper(&mut self) {
+    fn start_cluster_threads(&mut self) {
         let Self { engine, services, .. } = *self;
-        if self.slot_keeper.is_some() || !engine.cluster.is_on() {
+        if self.cluster_threads.is_some() || !engine.cluster.is_on() {
             return;
         }
         let owner = Arc::new(());
-        let weak = Arc::downgrade(&owner);
+        let start = |name, work: fn(&Engine, Services, &Weak<()>)| {
+            let weak = Arc::downgrade(&owner);
+            instance::spawn(name, move || work(engine, services, &weak))
+        };
+
         // After a failure, the next step tries again.
-        self.slot_keeper =
-            instance::spawn("group-slots", move || keep_slots(engine, services, &weak))
-                .ok()
-                .map(|()| owner);
+        if start("group-slots", keep_slots).is_ok() && start("group-rejoin", keep_nodes).is_ok() {
+            self.cluster_threads = Some(owner);
+        }
     }
 
     /// Connects a replica to a new leader at once (rule 12).
@@ -222,6 +226,14 @@ fn keep_slots(engine: &Engine, services: Services, owner: &Weak<()>) {
             Some(reply.ok()?.integer()? == 1)
         });
         version = engine.group.await_change(version, TICK);
+    }
+}
+
+/// Runs the thread `group-rejoin` for as long as its `owner` exists.
+fn keep_nodes(engine: &Engine, services: Services, owner: &Weak<()>) {
+    while owner.strong_count() > 0 {
+        super::rejoin::step(engine, &services.listening.tls);
+        ochre_os::thread::sleep(5 * TICK);
     }
 }
 

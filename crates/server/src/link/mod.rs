@@ -4,6 +4,7 @@
 //! - [`safety_copy`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`group`]: to the other nodes of a synchronous group;
+//! - [`rejoin`]: to a group's cluster node that has lost its volume;
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
@@ -15,6 +16,7 @@ pub(crate) mod group;
 pub(crate) mod migrate;
 pub(crate) mod node;
 mod pseudo_client;
+mod rejoin;
 mod replica;
 pub(crate) mod role;
 mod safety_copy;
