@@ -25,6 +25,7 @@ struct Survivor {
     group: String,
     /// The term and the offset of the node's data.
     position: [u64; 2],
+    is_diverged: bool,
     is_primary: bool,
     is_in_cluster: bool,
 }
@@ -45,10 +46,17 @@ impl Survivor {
             _ => ensure!(text("master_sync_in_progress") != "1", "{address} is synchronizing."),
         }
 
-        let [term, offset] = ["sync_term", "sync_offset"].map(|it| text(it).parse().unwrap_or(0));
+        // A diverged member has stopped after all that it has acknowledged, or has dropped its data.
+        let has_keys = !connection.databases()?.is_empty();
+        let acknowledged = text("sync_acknowledged");
+        let position = match acknowledged.split_once(':').filter(|_| has_keys) {
+            Some((term, offset)) => [term.to_owned(), offset.to_owned()],
+            None => ["sync_term", "sync_offset"].map(text),
+        };
+        let [term, offset] = position.map(|it| it.parse().unwrap_or(0));
         say!("{address:<28} {state:<12} {term:>6} {offset:>14}  {}", text("sync_missing"));
         ensure!(
-            term > 0 || connection.databases()?.is_empty(),
+            term > 0 || !has_keys,
             "{address} has keys but no position, so they may be the newest or not. Leave it out, or \
              choose by hand: make the right node the primary, and set min-sync-replicas to 0 on all."
         );
@@ -58,6 +66,7 @@ impl Survivor {
             connection,
             group: text("sync_group"),
             position: [term, offset],
+            is_diverged: !acknowledged.is_empty(),
             is_primary: text("role") == "master",
             is_in_cluster: text("cluster_enabled") == "1",
         })
@@ -119,7 +128,7 @@ pub(super) fn run(options: &Options, addresses: &str) -> Result<()> {
     say!("{:<28} {:<12} {:>6} {:>14}  missing members", "survivor", "state", "term", "offset");
     let survivors = addresses.split(',').map(|address| Survivor::inspect(options, address));
     let mut survivors = survivors.collect::<Result<Vec<_>>>()?;
-    survivors.sort_by_key(|it| (it.position, it.is_primary));
+    survivors.sort_by_key(|it| (it.position, !it.is_diverged, it.is_primary));
     let mut best = survivors.pop().context("Name at least one survivor.")?;
     ensure!(best.position[0] > 0, "No survivor has data of the group.");
     let is_one_group = survivors.iter().all(|it| it.group.is_empty() || it.group == best.group);
@@ -131,6 +140,11 @@ pub(super) fn run(options: &Options, addresses: &str) -> Result<()> {
          majority, they go on serving.",
         best.address
     );
+    if best.is_diverged {
+        say!(
+            "A write has failed on that node, so it may lack earlier writes too. Read its log first."
+        );
+    }
     let answer = out::ask("Start the group again from this data? (type 'yes' to accept): ")?;
     ensure!(answer == "yes", "Nothing was changed.");
     let replicas = best.connection.setting("min-sync-replicas")?.unwrap_or_default();

@@ -178,6 +178,9 @@ fn sync_group(server: &Observed, out: &mut Report) {
             SYNC_TERM: status.position.term,
             SYNC_OFFSET: status.position.offset,
         );
+        if status.acknowledged > status.position {
+            fields!(out, SYNC_ACKNOWLEDGED: status.acknowledged.to_string());
+        }
     }
 
     if let Some(leadership) = summary.leadership {

@@ -344,6 +344,7 @@ names! {
         SLOWLOG_LENGTH = "slowlog_length",
         SNAPSHOT_LOCK_WAITS_USEC = "snapshot_lock_waits_usec",
         START_TIME = "start_time",
+        SYNC_ACKNOWLEDGED = "sync_acknowledged",
         SYNC_FULL = "sync_full",
         SYNC_GROUP = "sync_group",
         SYNC_ID = "sync_id",

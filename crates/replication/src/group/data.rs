@@ -22,8 +22,8 @@ impl Machine {
     /// Whether the loaded data has all that the previous process has acknowledged.
     pub fn may_keep(&self, stored: &Identity) -> bool {
         plant!(KeepId, return true);
-        let is_sound = self.position().is_known() || self.membership.is_none();
-        is_sound && self.position() >= stored.acknowledged
+        let is_sound = self.log_position().is_known() || self.membership.is_none();
+        is_sound && self.log_position() >= stored.acknowledged
     }
 
     /// Begins to take part, after the files are loaded. `stored` is the identity of the previous
@@ -35,7 +35,7 @@ impl Machine {
         self.me = stored.unwrap_or(self.me);
         if self.me.is_unclean {
             // The previous process may have acknowledged all that it has stored.
-            self.me.acknowledged = self.me.acknowledged.max(position);
+            self.me.acknowledged = self.me.acknowledged.max(self.log_position());
         }
         plant!(ForgetVote, self.me.current_term = 0);
         self.raise_term(position.term);
@@ -93,12 +93,12 @@ impl Machine {
 
     /// The position of the data.
     pub fn position(&self) -> Position {
-        match &self.membership {
-            Some(membership) if !self.is_loading && !self.is_diverged => {
-                membership.position(self.facts.offset)
-            }
-            _ => Position::default(),
-        }
+        if self.is_loading || self.is_diverged { Position::default() } else { self.log_position() }
+    }
+
+    /// The position of the log's end. On a diverged node, the data does not match it.
+    fn log_position(&self) -> Position {
+        self.membership.as_ref().map(|it| it.position(self.facts.offset)).unwrap_or_default()
     }
 
     /// Adopts the membership that the stream, a snapshot or a file has brought. `None` ends the group.

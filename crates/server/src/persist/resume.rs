@@ -16,7 +16,7 @@ use ochre_aof::verify::Verdict;
 use ochre_base::trace::{self, Trace};
 use ochre_disk::{self as disk, File};
 use ochre_engine::actions::history::{self, Position};
-use ochre_engine::actions::restart;
+use ochre_engine::actions::{group, restart};
 use ochre_engine::engine::Engine;
 use ochre_replication::lineage::{Lineage, Point, is_id};
 
@@ -84,10 +84,12 @@ pub(super) fn after_aof(
     }
 
     let base = manifest.base.as_ref().map(|base| File::open(&dir.join(&base.name))).transpose()?;
+    // A diverged member will replace its data. It needs the position to know what it has acknowledged.
+    let is_diverged = group::with(engine, |machine| machine.is_diverged());
     // After an edit, a replaced base or a failed command, the data is that of no position.
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
         && !base.is_some_and(|file| Origin::read(file).is_no_base)
-        && engine.replicas.stream_errors.load(Ordering::Relaxed) == 0
+        && (engine.replicas.stream_errors.load(Ordering::Relaxed) == 0 || is_diverged)
         && (unsealed == 0 || !(engine.primary_link.is_on() || engine.group.has_group_data()));
 
     let mut found = None;

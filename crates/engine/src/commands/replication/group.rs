@@ -117,8 +117,9 @@ pub(crate) fn replay_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
     if membership.is_none() && text != MARK.as_bytes() {
         return Err(ReplyError::fixed("ERR malformed membership"));
     }
-    if let Some(membership) =
-        membership.as_mut().filter(|_| engine.primary_link.divergence().is_some())
+    if let Some(membership) = membership
+        .as_mut()
+        .filter(|_| engine.primary_link.divergence().is_some() && !engine.group.has_group_data())
     {
         membership.term = 0;
     }

@@ -71,6 +71,24 @@ fn a_diverged_member_keeps_its_id_over_a_crash() {
 }
 
 #[test]
+fn members_that_cannot_replay_their_own_files_keep_their_ids() {
+    simulate!();
+    let mut nodes = group(&ALWAYS);
+    nodes[0].ok("SET k v");
+    assert_eq!(nodes[0].shown("MOVE k 5"), "(int) 1");
+    sleep(MOMENT);
+
+    for databases in ["2", "16"] {
+        reconfigure(&mut nodes[1], &["--databases", databases]);
+        nodes[2].options.extend(["--databases", databases].map(String::from));
+        nodes[2].restart();
+        sleep(10 * MOMENT);
+    }
+    nodes[0].await_whole();
+    nodes[0].ok("SET k v");
+}
+
+#[test]
 fn a_primary_with_a_shortened_aof_waits_for_the_sound_member() {
     simulate!();
     let mut nodes = group(&ALWAYS);
