@@ -60,7 +60,7 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
 
 /// Like [`PLANTED_IN_GROUPS`], for `--kubernetes`.
 pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
-    ("TrustUnclean", Sentinel, &["linearizable"], 0),
+    ("TrustUnclean", Sentinel, &["linearizable"], 4403),
     ("NoRetention", Sentinel, &["full-sync"], 0),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
     ("NoReserve", Sentinel, &["liveness"], 24),

@@ -13,6 +13,8 @@ use super::{Address, LEASE_MS, Machine, Member, Membership, NodeId, Response, Ro
 
 /// A replica counts as caught up if it has all that was committed about this long ago.
 const LAG_MS: Millis = 1000;
+/// The lowest speed at which a member is expected to apply and store a large write.
+const APPLIED_BYTES_PER_MS: u64 = 20_000;
 
 /// The state of a primary that has won its term.
 #[derive(Debug)]
@@ -259,7 +261,11 @@ impl Machine {
         let received = leader.received.entry(id).or_default();
         if offset > *received {
             *received = offset;
-            *progress_at = self.facts.now;
+            // The member is silent while it applies and stores the write.
+            let bytes = offset
+                .min(self.facts.offset)
+                .saturating_sub(leader.commit_offset.max(leader.first_offset));
+            *progress_at = self.facts.now + (bytes / APPLIED_BYTES_PER_MS) as Millis;
         }
     }
 

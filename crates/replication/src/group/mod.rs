@@ -233,10 +233,11 @@ impl Machine {
         self.tick_retention();
     }
 
-    /// The offset from which a live member may lack the log; `None` outside a group. Each node keeps
+    /// The offset from which a live member may lack the log; `None` on a learner. Each member keeps
     /// that part, because it may be the next leader.
     pub fn retain_from(&self) -> Option<u64> {
-        (self.is_active() && self.position().is_known()).then_some(self.retain_from)
+        (self.is_active() && self.is_member() && self.position().is_known())
+            .then_some(self.retain_from)
     }
 
     /// The membership that this node should append to its log now, if any. With a new term it makes the

@@ -98,7 +98,8 @@ impl Machine {
         missing.join(" ")
     }
 
-    fn is_member(&self) -> bool {
+    /// Whether the newest membership in the data lists this node.
+    pub fn is_member(&self) -> bool {
         self.membership.as_ref().is_some_and(|membership| membership.has(self.me.id))
     }
 

@@ -538,7 +538,7 @@ impl PrimaryConnection<'_> {
         let is_silent = engine.group.has_group_data()
             && self.now_ms() - self.link.last_input_ms()
                 > engine.settings().sync_timeout_ms.max(GROUP_SILENCE_MS)
-            && !group::with(engine, |machine| machine.hears_primary());
+            && group::with(engine, |machine| machine.is_member() && !machine.hears_primary());
         if is_silent { Err(LinkError::Silent) } else { Ok(()) }
     }
 
