@@ -205,6 +205,12 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     match cx.engine.scripts.busy() {
         Some(busy) if any_lacks(cx, request, Flags::ALLOW_BUSY) => {
+            // SCRIPT KILL has answered, so no client may see that script any more (G5).
+            let scripts = cx.engine.scripts.busy_scripts();
+            if scripts.iter().all(|script| script.is_killed()) {
+                return scripts.first().map_or(Ok(()), |script| Err(Stop::Behind(script.obstacle)));
+            }
+
             // Nobody can kill a script of the AOF, so its error would mislead.
             loading(cx, request)?;
             refuse(wording::of(cx.worker.runtime.settings.compat, &busy.0).into_owned())
