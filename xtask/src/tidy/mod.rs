@@ -37,7 +37,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cluster", &["os", "base", "resp"]),
     (
         "simulator",
-        &["base", "disk", "engine", "keyspace", "net", "os", "replication", "resp", "server"],
+        &[
+            "base",
+            "disk",
+            "engine",
+            "keyspace",
+            "net",
+            "os",
+            "replication",
+            "resp",
+            "server",
+            "testkit",
+        ],
     ),
     ("acl", &["base", "command"]),
     (

@@ -63,8 +63,8 @@ struct World {
     blocked: Vec<[usize; 2]>,
     stalled: Vec<[usize; 2]>,
     entries: usize,
-    /// The number of writes that may still fail on a replica.
-    divergences: u64,
+    /// Writes fail on some nodes.
+    has_divergence: bool,
     /// The longest log that a leader has committed.
     committed: Vec<Entry>,
     led_terms: Vec<u64>,
@@ -123,7 +123,7 @@ impl World {
             blocked: Vec::new(),
             stalled: Vec::new(),
             entries: 0,
-            divergences: if seed.is_multiple_of(3) { 10 } else { 0 },
+            has_divergence: seed.is_multiple_of(4),
             committed: Vec::new(),
             led_terms: Vec::new(),
             highest_terms: BTreeMap::new(),
@@ -231,7 +231,11 @@ impl World {
         if self.stalled.contains(&[to, at]) {
             return None;
         }
+        // A snapshot takes its time.
         let is_diverged = self.machine(at).is_diverged();
+        if is_diverged && self.below(30) > 0 {
+            return None;
+        }
         if is_diverged
             || !is_prefix(&self.nodes[at].log, &self.nodes[to].log)
             || self.below(200) == 0
@@ -246,12 +250,6 @@ impl World {
             return None;
         }
         if theirs > ours {
-            if self.divergences > 0 && ours > 0 && self.below(50) == 0 {
-                self.divergences -= 1;
-                self.machine(at).diverge();
-                self.nodes[at].epoch += 1;
-                return None;
-            }
             let end = theirs - self.below(theirs - ours);
             let entries = self.nodes[to].log[ours..end].to_vec();
             self.machine(at).adopt(membership_of(&entries));
@@ -330,6 +328,13 @@ impl World {
 
     fn strike(&mut self, at: usize) {
         let other = self.below(self.nodes.len());
+        let node = &mut self.nodes[other];
+        let is_applying = node.primary.is_some() && node.snapshot.is_none() && !node.log.is_empty();
+        if self.has_divergence && is_applying && self.rng.below(3) == 0 {
+            node.machine.diverge();
+            node.epoch += 1;
+        }
+
         match self.below(24) {
             0..=6 => self.blocked = self.some_routes(),
             7..=9 => self.stalled = self.some_routes(),
