@@ -13,7 +13,7 @@ pub type Planted = (&'static str, Topology, &'static [&'static str], u64);
 /// The faults for seeds without `min-sync-replicas`.
 pub const PLANTED: &[Planted] = &[
     ("KeepFirstShard", Cluster, &["recovery"], 6),
-    ("IgnoreFailedSelect", Replicas, &["journal"], 272),
+    ("IgnoreFailedSelect", Replicas, &["journal"], 391),
     ("WriteWhileYielding", Sentinel, &["hold"], 4),
     ("AlwaysAhead", Sentinel, &["hold", "protection"], 65),
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
@@ -61,7 +61,7 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
 /// Like [`PLANTED_IN_GROUPS`], for `--kubernetes`.
 pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
     ("TrustUnclean", Sentinel, &["linearizable"], 4403),
-    ("NoRetention", Sentinel, &["full-sync"], 0),
+    ("NoRetention", Sentinel, &["full-sync"], 3113),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
     ("NoReserve", Sentinel, &["liveness"], 24),
 ];
