@@ -418,16 +418,21 @@ fn syncs(tally: &mut Tally) -> Result<()> {
     count_tests(&mut conformance(&[POWER_CUTS])?, tally)?;
     let calls = crate::syncs::calls()?;
     anyhow::ensure!(!calls.is_empty(), "found no fsync in the sources");
-    for call in calls {
-        let mut tests = conformance(&[POWER_CUTS])?;
-        let output = tests.env("OCHRE_SKIP_SYNC", &call).env("RUST_BACKTRACE", "0").output()?;
-        let failures = String::from_utf8_lossy(&output.stdout).matches("... FAILED").count();
-        println!("without the fsync at {call}, {failures} tests fail");
-        if failures == 0 {
-            tally.failed.push(format!("no test needs the fsync at {call}"));
-        } else {
-            tally.passed += 1;
+
+    let list = crate::output_of(conformance(&[POWER_CUTS])?.arg("--list"))?;
+    let names = Vec::from_iter(list.lines().filter_map(|line| line.strip_suffix(": test")));
+    'calls: for call in calls {
+        // One failure is proof enough.
+        for names in names.chunks(3) {
+            let output = conformance(names)?.env("OCHRE_SKIP_SYNC", &call).output()?;
+            let output = String::from_utf8_lossy(&output.stdout);
+            if let Some(line) = output.lines().find(|line| line.ends_with("... FAILED")) {
+                println!("without the fsync at {call}: {line}");
+                tally.passed += 1;
+                continue 'calls;
+            }
         }
+        tally.failed.push(format!("no test needs the fsync at {call}"));
     }
     anyhow::ensure!(tally.failed.is_empty(), "an fsync is not needed, or not tested");
     Ok(())
