@@ -24,6 +24,7 @@ use ochre_config::snapshot::BackupSettings;
 use ochre_config::special;
 use ochre_disk::Replacement;
 use ochre_engine::engine::Engine;
+use ochre_engine::state::primary_link::Freshness;
 use ochre_engine::state::snapshots::Backup;
 use ochre_engine::state::snapshots::Work;
 use ochre_os::thread::{self, JoinHandle};
@@ -137,6 +138,18 @@ impl BackupTask {
         self.engine.saves.change(|state| change(&mut state.backup));
     }
 
+    /// Whether the data deserves a backup, which will displace older ones. That of a new replica, or of
+    /// a primary that does not lead its group yet, may be empty or old.
+    fn has_current_data(&self) -> bool {
+        let engine = self.engine;
+        let is_current = if engine.primary_link.is_on() {
+            matches!(engine.primary_link.view().freshness, Freshness::At(_))
+        } else {
+            !engine.group.is_on() || engine.group.leader_term().is_some()
+        };
+        is_current && !engine.loading.is_on() && !engine.loading.is_incomplete()
+    }
+
     /// Takes a backup if one is due; returns the time until the next check.
     fn poll(&mut self, settings: &BackupSettings) -> Duration {
         if self.url != settings.url {
@@ -157,8 +170,10 @@ impl BackupTask {
         let next_s = if self.is_listed { schedule.next(self.newest_s, now_s) } else { now_s };
         let next_s = next_s.max(self.rest_until_s);
         self.publish(|backup| backup.next_s = next_s);
-        // Never back up a partially loaded data set.
-        if next_s > now_s || self.engine.loading.is_on() {
+        if !self.has_current_data() {
+            return POLL_INTERVAL;
+        }
+        if next_s > now_s {
             return POLL_INTERVAL.min(until(next_s, self.clock.now().unix_ms));
         }
 

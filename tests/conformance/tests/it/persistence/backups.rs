@@ -54,6 +54,22 @@ pub(crate) fn fails_to_start(prefix: &[String], dir: &TempDir, url: &str) -> Str
 }
 
 #[test]
+fn a_replica_takes_no_backup_before_it_has_synchronized() {
+    simulate!();
+    let backups = TempDir::new("backup-of-replica");
+    let url = format!("file://{}", backups.path().display());
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "5"]);
+    primary.client().line("SET k v");
+
+    let port = primary.port().to_string();
+    let replica = Server::ochre(&["--replicaof", "127.0.0.1", &port, "--backup-url", &url]);
+    wait_until("a backup", || !backup_field(&mut replica.client(), "last_url").is_empty());
+
+    let restored = Server::ochre(&["--restore-url", &url]);
+    assert_eq!(restored.client().shown("GET k"), "\"v\"");
+}
+
+#[test]
 fn a_backup_in_a_directory_can_be_restored() {
     simulate!();
     let work = TempDir::new("backup-work");
