@@ -165,9 +165,17 @@ fn invalidate_address(core: &mut Core, primary: &mut Primary, addr: &Addr) {
     }
 }
 
+/// The address of a message's primary. A known server needs no lookup, so a failover works without DNS.
+fn announced_primary(core: &mut Core, primary: &Primary, message: &Message<'_>) -> Option<Addr> {
+    let replicas = primary.replicas.values().map(|replica| &replica.node.addr);
+    let mut known = replicas.chain([&primary.node.addr]);
+    let found = known.find(|it| it.host == message.primary_host && it.port == message.primary_port);
+    found.cloned().or_else(|| core.addr(message.primary_host, message.primary_port))
+}
+
 /// Adopts a newer configuration from a hello message.
 fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
-    let Some(addr) = core.addr(message.primary_host, message.primary_port) else { return };
+    let Some(addr) = announced_primary(core, primary, message) else { return };
     if message.primary_port == 0 {
         return;
     }
@@ -205,7 +213,7 @@ fn resolve_epoch_collision(core: &mut Core, primary: &mut Primary, message: &Mes
     {
         return;
     }
-    let Some(theirs) = core.addr(message.primary_host, message.primary_port) else { return };
+    let Some(theirs) = announced_primary(core, primary, message) else { return };
     if theirs.is_same(&primary.node.addr) {
         return;
     }

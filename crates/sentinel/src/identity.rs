@@ -5,7 +5,7 @@
 //!
 //! - A new or silent link looks its name up again, and follows it.
 //! - REPLICAOF goes only to a server that has shown its run ID on that connection, and never tells a
-//!   server to follow itself.
+//!   server to follow itself. A primary of unknown replicas is left alone while DNS may be stale.
 //! - A link to a sentinel ends if another one answers. That one's vote would count twice.
 //! - Two entries with one run ID are merged, once stale DNS cannot be the reason.
 
@@ -59,7 +59,7 @@ pub(crate) fn follow_name(core: &mut Core, node: &mut Node, addresses: &[IpAddr]
 }
 
 /// Whether a link has been open for longer than DNS can be stale.
-fn is_settled(core: &Core, id: LinkId) -> bool {
+pub(crate) fn is_settled(core: &Core, id: LinkId) -> bool {
     let link = core.links.get(&id);
     link.is_some_and(|link| link.state == State::Open && core.now - link.opened_at > STALE_DNS_MS)
 }

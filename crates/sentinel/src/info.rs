@@ -245,6 +245,10 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     // Another sentinel may have promoted it. Its hello messages get time to arrive.
     let wait = core.timing.publish_period * 4;
     let Some(replica) = primary.replicas.get(key) else { return };
+    if may_lead_another_set(core, primary, &replica.node) {
+        return;
+    }
+
     let since = core.now - replica.node.role_at;
     if since > wait && is_sane(core, primary) && was_up_for(core, &replica.node, wait) {
         let to = primary.node.addr.clone();
@@ -255,12 +259,30 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
+/// Whether stale DNS may have led a link to a primary whose replicas are all strangers.
+fn may_lead_another_set(core: &Core, primary: &Primary, node: &Node) -> bool {
+    let nodes = || primary.replicas.values().map(|replica| &replica.node).chain([&primary.node]);
+    let is_known = |&(host, port): &(&str, u16)| {
+        nodes().any(|it| it.addr.port == port && (it.addr.host == host || it.addr.ip == host))
+    };
+    let replicas = facts(&node.info_text).replicas;
+
+    let may_be_stale = node.addr.has_name() && !crate::identity::is_settled(core, node.link);
+    may_be_stale && !replicas.is_empty() && !replicas.iter().any(is_known)
+}
+
 /// Corrects a replica that replicates the wrong server, or is stuck in a FAILOVER.
 fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     let Some(replica) = primary.replicas.get(key) else { return };
     if is_at(core, &replica.follows, &primary.node.addr) && replica.node.failover_since.is_none() {
         return;
     }
+    // Without DNS, two names cannot be compared, and the replica could not find the primary.
+    let Addr { host, port, .. } = &primary.node.addr;
+    if replica.link_up && core.globals.resolve_hostnames && core.addr(host, *port).is_none() {
+        return;
+    }
+
     // Even in a group, the hello messages about a failover need time to arrive.
     let wait = primary.failover_timeout().max(core.timing.publish_period * 2);
     let wait = wait.min(primary.options.failover_timeout);
