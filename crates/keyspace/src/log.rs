@@ -36,6 +36,8 @@ use crate::sync::{Mutex, lock};
 const CHUNK: usize = 64 * 1024;
 /// Minimum chunk size. A small backlog uses small chunks, because only whole chunks are dropped.
 const CHUNK_MIN: usize = 4 * 1024;
+/// The size from which [`ReplicationLog::largest_record`] counts a record, in bytes.
+const LARGE_RECORD: u64 = 4096;
 /// Minimum backlog size, as in Redis and Valkey.
 const LIMIT_MIN: usize = 16 * 1024;
 /// Maximum bytes that a buffer keeps between two records.
@@ -232,8 +234,8 @@ struct Window {
     end: u64,
     /// Offset after the last record that has changed data, since the log was restarted or off.
     last_write: Option<u64>,
-    /// See [`ReplicationLog::largest_record`].
-    largest: Range<u64>,
+    /// The large records that no larger one has followed, oldest first.
+    largest: VecDeque<Range<u64>>,
     /// See [`ReplicationLog::take_idle`].
     idle: u64,
     /// Backlog size limit in bytes.
@@ -282,7 +284,7 @@ impl ReplicationLog {
                 start: 0,
                 end: 0,
                 last_write: None,
-                largest: 0..0,
+                largest: VecDeque::new(),
                 idle: 0,
                 limit: limit.max(LIMIT_MIN),
                 selected: None,
@@ -551,7 +553,7 @@ impl ReplicationLog {
         std::mem::take(&mut lock(&self.window).idle)
     }
 
-    /// The size of the largest recent record, in bytes. It is forgotten when it leaves the backlog.
+    /// The size of the largest record in the backlog, in bytes; 0 if all are below 4 KB.
     pub fn largest_record(&self) -> u64 {
         lock(&self.window).largest_record()
     }
@@ -610,17 +612,25 @@ impl Window {
         if effects.changes_data {
             self.last_write = Some(self.end);
         }
-        if self.end - start > self.largest_record() {
-            self.largest = start..self.end;
+        if self.end - start >= LARGE_RECORD {
+            self.note_large_record(start..self.end);
         }
         if let Some(number) = effects.mark {
             self.marks.push((number, start..self.end));
         }
     }
 
-    #[inline]
+    #[inline(never)]
+    fn note_large_record(&mut self, record: Range<u64>) {
+        let bytes = record.end - record.start;
+        while self.largest.pop_front_if(|old| old.end <= self.start).is_some() {}
+        while self.largest.pop_back_if(|old| old.end - old.start <= bytes).is_some() {}
+        self.largest.push_back(record);
+    }
+
     fn largest_record(&self) -> u64 {
-        if self.largest.end > self.start { self.largest.end - self.largest.start } else { 0 }
+        let held = self.largest.iter().find(|record| record.end > self.start);
+        held.map_or(0, |record| record.end - record.start)
     }
 
     fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
@@ -671,7 +681,7 @@ impl Window {
     fn drop_chunks(&mut self) {
         self.chunks = VecDeque::new();
         self.held = 0;
-        self.largest = 0..0;
+        self.largest = VecDeque::new();
         self.pinned.set(0);
     }
 
@@ -862,6 +872,22 @@ mod tests {
             at = log.read(at, 777, &mut out).unwrap();
         }
         assert_eq!(out.len() as u64, end - log.start());
+    }
+
+    #[test]
+    fn a_large_record_counts_after_a_larger_one_has_left() {
+        let log = ReplicationLog::new(0);
+        log.turn_on();
+        for bytes in [900_000, 500_000] {
+            let mut effects = Effects::default();
+            effects.push(0, [&b"SET"[..], b"k", &vec![b'v'; bytes]].iter());
+            log.pin(1, log.end());
+            log.append(&mut effects);
+        }
+        assert_eq!(log.largest_record() / 1000, 900);
+
+        log.pin(1, log.end() - 1000);
+        assert_eq!(log.largest_record() / 1000, 500);
     }
 
     /// Pinned bytes are freed as soon as they are read, not at the next append. A replica beyond

@@ -87,9 +87,9 @@ impl EventLoop {
             CLASS_NORMAL
         };
         let mut limit = self.worker.runtime.settings.output_limits[class];
-        if class == CLASS_REPLICA {
-            // The buffer holds only the next chunk. `feed` applies this limit to the replica's lag.
-            limit.hard_bytes = 0;
+        if class == CLASS_REPLICA && limit.hard_bytes > 0 {
+            // The next chunk of the log must fit. `feed` applies the limit to the replica's lag.
+            limit.hard_bytes = limit.hard_bytes.max(4 * super::replicas::FILL as u64);
         }
 
         let pending = connection.output.pending() as u64;

@@ -26,7 +26,7 @@ use crate::event_loop::connection::Connection;
 use crate::process::log;
 
 /// Target size of a replica's output buffer.
-const FILL: usize = 256 << 10;
+pub(super) const FILL: usize = 256 << 10;
 /// Maximum fill-and-write rounds per replica and iteration.
 const ROUNDS: usize = 16;
 /// Maximum log bytes that a busy event loop batches before sending to replicas.
