@@ -19,7 +19,10 @@ const POLLS: u32 = 300;
 const ATTEMPTS: u32 = 150;
 
 pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
-    let info = options.target.connect()?.fields("INFO server replication")?;
+    let mut server = options.target.connect()?;
+    // A group admits this name beyond `maxclients`. If it is refused, INFO may still work.
+    drop(server.ask(&["CLIENT", "SETNAME", "sentinel-hand-over"]));
+    let info = server.fields("INFO server replication")?;
     if info.get("role").is_none_or(|role| role != "master") {
         say!("The server is no primary, so there is nothing to hand over.");
         return Ok(());
