@@ -61,6 +61,13 @@ fn replace(engine: &Engine, tls: &Tls, view: &View, lost: &Node) -> Result<(), N
         return Ok(());
     }
 
+    // A name that several nodes share identifies none of them.
+    let mut namesakes = view.nodes.iter().filter(|node| node.hostname == lost.hostname);
+    let is_running = |node: &Node| !node.has_no_address && node.health == Health::Up;
+    if namesakes.any(|node| is_running(node) && node.id.to_string() != id) {
+        return Ok(());
+    }
+
     let my_id = me.id.to_string();
     if primary == my_id {
         ask(&mut dial(&me.ip, port(me))?, &["CLUSTER", "FORGET", &lost.id.to_string()])?;
