@@ -178,7 +178,7 @@ fn sync_group(server: &Observed, out: &mut Report) {
             SYNC_TERM: status.position.term,
             SYNC_OFFSET: status.position.offset,
         );
-        if status.acknowledged > status.position {
+        if status.acknowledged > status.position && !summary.has_started_diverged {
             fields!(out, SYNC_ACKNOWLEDGED: status.acknowledged.to_string());
         }
     }

@@ -146,6 +146,7 @@ impl Machine {
         self.is_loading = false;
         self.version += 1;
         self.is_diverged = false;
+        self.has_failed_catch_up = !is_complete && self.facts.is_primary;
         if !is_complete {
             self.diverge();
         }
@@ -161,8 +162,15 @@ impl Machine {
         }
 
         self.step_down("it lacks a write");
+        self.has_started_diverged &= self.is_diverged;
         self.is_diverged = true;
         self.version += 1;
+    }
+
+    /// Like [`Machine::diverge`], for a node that had diverged before its start.
+    pub fn start_diverged(&mut self) {
+        self.diverge();
+        self.has_started_diverged = true;
     }
 
     /// Whether the node waits for a snapshot after [`Machine::diverge`].

@@ -138,6 +138,10 @@ pub struct Machine {
     is_loading: bool,
     /// See [`Machine::diverge`].
     is_diverged: bool,
+    /// This primary has dropped its data for a snapshot, and could not load that.
+    has_failed_catch_up: bool,
+    /// See [`Summary::has_started_diverged`].
+    has_started_diverged: bool,
     role: Role,
     /// A node of the live group has followed this process, or has asked to.
     is_known_to_group: bool,
@@ -172,6 +176,8 @@ impl Machine {
             is_running: false,
             is_loading: false,
             is_diverged: false,
+            has_failed_catch_up: false,
+            has_started_diverged: false,
             role: Role::Follower,
             is_known_to_group: false,
             voter: Voter::default(),
@@ -197,6 +203,7 @@ impl Machine {
         self.update_role();
         if self.has_lease() {
             self.served_at = facts.now;
+            self.has_failed_catch_up = false;
         }
     }
 
@@ -210,6 +217,7 @@ impl Machine {
             self.become_candidate(0);
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;
+            self.has_failed_catch_up = false;
             self.peers.clear();
             self.version += 1;
         }

@@ -31,6 +31,8 @@ pub(super) struct Peer {
     pub(super) has_our_writes: bool,
     /// Set if the process at this address has the ID of another one.
     duplicate: Option<Duplicate>,
+    /// Set if another process announces both the address and the ID of this one.
+    clone: Option<Duplicate>,
 }
 
 /// The second holder of an ID. Until the first one answers again, it may be that node after a restart.
@@ -41,6 +43,18 @@ struct Duplicate {
     is_proven: bool,
 }
 
+impl Duplicate {
+    fn new(status: &Status, now: BootTime) -> Self {
+        Self { incarnation: status.incarnation, since: now, is_proven: false }
+    }
+
+    /// Takes note of the first holder's last answer. Returns true once, when that proves it alive.
+    fn prove(&mut self, answered_at: BootTime) -> bool {
+        // An answer of a process that has ended can be late, but not by this much.
+        answered_at - self.since > SILENT_MS && !std::mem::replace(&mut self.is_proven, true)
+    }
+}
+
 impl Default for Peer {
     fn default() -> Self {
         Self {
@@ -49,6 +63,7 @@ impl Default for Peer {
             followed_at: BootTime::LONG_AGO,
             has_our_writes: false,
             duplicate: None,
+            clone: None,
         }
     }
 }
@@ -109,7 +124,8 @@ impl Machine {
         }
 
         self.peers.entry(handshake.address.clone()).or_default().followed_at = self.facts.now;
-        if self.is_second_holder(&handshake.address, &handshake.status) {
+        if self.is_clone(handshake) || self.is_second_holder(&handshake.address, &handshake.status)
+        {
             return Err(NoLeader);
         }
 
@@ -127,6 +143,28 @@ impl Machine {
             self.raise_term(handshake.status.current_term);
         }
         Ok(())
+    }
+
+    /// Whether another process with a handshake's ID answers at its announced address. That one casts
+    /// the votes, so only its acknowledgements may count.
+    fn is_clone(&mut self, Handshake { address, status, .. }: &Handshake) -> bool {
+        let now = self.facts.now;
+        let Some(peer) = self.peers.get_mut(address) else { return false };
+        let is_rival =
+            |other: Status| other.id == status.id && other.incarnation != status.incarnation;
+        if !peer.status.is_some_and(is_rival) || now - peer.answered_at >= LEASE_MS {
+            return false;
+        }
+
+        peer.clone.take_if(|it| it.incarnation != status.incarnation);
+        if peer.clone.get_or_insert(Duplicate::new(status, now)).prove(peer.answered_at) {
+            self.log_lines.push(format!(
+                "A second node announces the address {address} and the ID {}, and does not count. \
+                 Stop it, delete its sync.id, and give it an address of its own.",
+                status.id
+            ));
+        }
+        true
     }
 
     /// Whether another live process has the ID of the one at `address`. Reports that once it is proven.
@@ -149,11 +187,7 @@ impl Machine {
         };
 
         peer.status = None;
-        let new = Duplicate { incarnation: status.incarnation, since: now, is_proven: false };
-        let duplicate = peer.duplicate.get_or_insert(new);
-        // An answer of a process that has ended can be late, but not by this much.
-        if !duplicate.is_proven && rival_at - duplicate.since > SILENT_MS {
-            duplicate.is_proven = true;
+        if peer.duplicate.get_or_insert(Duplicate::new(status, now)).prove(rival_at) {
             self.log_lines.push(format!(
                 "The node at {address} has the ID {} of another running node, and does not count. \
                  Stop it, delete its sync.id, and start it again.",
@@ -231,6 +265,12 @@ impl Machine {
     /// The time since which a quorum has answered; the present time if no failover is wanted.
     fn last_quorum_contact(&self) -> BootTime {
         let now = self.facts.now;
+        // Once the replicas have another primary, this one must look up to be demoted.
+        let is_followed = self.peers.values().any(|peer| self.is_recent(peer.followed_at));
+        if self.has_failed_catch_up && !self.is_loading && is_followed {
+            return BootTime::LONG_AGO;
+        }
+
         // Data without a membership may be newer than any group, so no failover should replace it.
         let Some(membership) = &self.membership else { return now };
         if self.has_lease() || self.catch_up_source().is_some() {

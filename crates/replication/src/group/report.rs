@@ -40,6 +40,8 @@ pub struct Summary {
     pub state: &'static str,
     /// The node's ID and position; `None` before it has loaded its files.
     pub status: Option<Status>,
+    /// The node had diverged before its start, so its data may be far older than its acknowledgements.
+    pub has_started_diverged: bool,
     /// The state of the node's term, if it leads.
     pub leadership: Option<Leadership>,
     /// See [`Machine::refusal`].
@@ -59,6 +61,7 @@ impl Machine {
         Summary {
             state: self.state_name(),
             status: self.status(),
+            has_started_diverged: self.is_diverged && self.has_started_diverged,
             leadership: self.leadership(),
             refusal: self.refusal(),
             missing: self.missing(),
@@ -154,6 +157,11 @@ impl Machine {
             return None;
         }
 
+        if self.has_failed_catch_up && !self.is_loading {
+            let text = "This primary could not load the group's data. Its log has the cause. \
+                        Promote another member.";
+            return Some(text.to_owned());
+        }
         if let Some(source) = self.catch_up_source() {
             return Some(format!("This primary is catching up from {source}."));
         }
@@ -176,7 +184,8 @@ impl Machine {
         Some(match in_group {
             Some((address, _)) => format!(
                 "The replica {address} belongs to an earlier group, and may lack writes of this \
-                 primary. Set min-sync-replicas to 0 on all nodes, and switch it on again."
+                 primary. Set min-sync-replicas to 0 on all nodes, and switch it on again. That \
+                 keeps only this primary's data."
             ),
             None => format!(
                 "A new group needs {} connected replicas with min-sync-replicas {replicas}.",

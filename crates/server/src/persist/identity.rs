@@ -108,7 +108,7 @@ fn resume(engine: &Engine, stored: &Stored) -> bool {
 
     group::with(engine, |machine| machine.adopt(Some(membership.clone())));
     super::resume::after_recovery(engine);
-    group::with(engine, Machine::diverge);
+    group::with(engine, Machine::start_diverged);
     true
 }
 

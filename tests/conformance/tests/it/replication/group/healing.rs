@@ -71,6 +71,23 @@ fn a_diverged_member_keeps_its_id_over_a_crash() {
 }
 
 #[test]
+fn an_empty_primary_that_cannot_load_the_data_looks_down() {
+    simulate!();
+    let mut nodes = group(&["--save", ""]);
+    nodes[0].ok("SET k v");
+    assert_eq!(nodes[0].shown("MOVE k 5"), "(int) 1");
+
+    nodes[0].server.kill();
+    nodes[0].options.extend(["--databases", "2"].map(String::from));
+    nodes[0].restart();
+
+    let sentinel = &mut nodes[0].server.client();
+    sentinel.line("CLIENT SETNAME sentinel-1");
+    eventually("it looks down", || sentinel.shown("PING").contains("NOSYNCREPLICAS"));
+    assert!(nodes[0].shown("GET k").contains("could not load"));
+}
+
+#[test]
 fn members_that_cannot_replay_their_own_files_keep_their_ids() {
     simulate!();
     let mut nodes = group(&ALWAYS);
@@ -115,6 +132,16 @@ fn a_primary_with_a_shortened_aof_waits_for_the_sound_member() {
 #[test]
 fn a_copy_of_a_member_is_reported_and_does_not_count() {
     simulate!();
+    start_a_copy(false, "of another running node");
+}
+
+#[test]
+fn a_copy_that_announces_the_members_address_does_not_count() {
+    simulate!();
+    start_a_copy(true, "A second node announces");
+}
+
+fn start_a_copy(has_same_address: bool, report: &str) {
     let nodes = group(&ALWAYS);
     sleep(5 * MOMENT);
     let port = nodes[0].server.port().to_string();
@@ -123,13 +150,16 @@ fn a_copy_of_a_member_is_reported_and_does_not_count() {
     copy.options.extend(
         [&ALWAYS[..], &["--replicaof", "127.0.0.1", &port]].concat().into_iter().map(String::from),
     );
+    if has_same_address {
+        copy.options.extend(["--replica-announce-port".into(), nodes[1].server.port().to_string()]);
+    }
     for name in ["sync.id", "appendonlydir"] {
         crate::replication::replay::copy(&nodes[1].dir.join(name), &copy.dir.join(name));
     }
 
     copy.restart();
     assert_eq!(state(&copy, "sync_id"), state(&nodes[1], "sync_id"));
-    eventually("it is reported", || nodes[0].server.log().contains("of another running node"));
+    eventually("it is reported", || nodes[0].server.log().contains(report));
 
     withhold_acknowledgements(&nodes[1..]);
     assert!(is_silent(&mut nodes[0].send("SET k v")));
