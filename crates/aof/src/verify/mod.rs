@@ -205,8 +205,9 @@ impl Check {
             match step {
                 Step::End | Step::Cut | Step::Broken(_) => return Ok(stop),
                 Step::Commands => {
-                    if walk.changed_to() > stop.at {
-                        progress.written = Some(progress.bytes + walk.changed_to() - stop.at);
+                    let run_start = walk.end() - size;
+                    if walk.changed_to() > run_start {
+                        progress.written = Some(progress.bytes + walk.changed_to() - run_start);
                     }
                     progress.bytes += size;
                     progress.idle += walk.take_idle();

@@ -205,3 +205,16 @@ fn a_misplaced_write_is_not_mistaken_for_an_edit() {
         assert_eq!(found.good, parts[..15].concat().len() as u64);
     }
 }
+
+#[test]
+fn the_last_write_is_found_among_the_commands_of_one_part() {
+    const WRITE: &[u8] = b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n";
+    let position = crate::notes::Position { id: "a".repeat(40), offset: 100, lineage: "0".into() };
+    let mut file = Vec::new();
+    crate::notes::push_position(&mut file, Some(position));
+    file.extend([WRITE, WRITE, b"*1\r\n$4\r\nPING\r\n"].concat());
+    Sealer::default().seal(&mut file, None);
+
+    let verdict = verify(&mut std::io::Cursor::new(&file), 0..file.len() as u64).unwrap();
+    assert_eq!(verdict.stream.last_write, Some(100 + 2 * WRITE.len() as u64));
+}
