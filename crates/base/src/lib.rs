@@ -15,6 +15,7 @@ pub mod module_settings;
 pub mod num;
 pub mod plant;
 pub mod pool;
+pub mod recipient;
 pub mod rng;
 pub mod slot;
 pub mod slot_set;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
 use ochre_config::{Compat, Config};
 use ochre_keyspace::lock::{ShardId, Shards};
@@ -30,7 +31,7 @@ use crate::state::group::Group;
 use crate::state::history::History;
 use crate::state::hotkeys::HotKeys;
 use crate::state::loading::Loading;
-use crate::state::mailbox::{Mailbox, Message};
+use crate::state::mailbox::{self, Mailbox, Message};
 use crate::state::migrations::Migrations;
 use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
@@ -570,10 +571,13 @@ impl Engine {
     }
 
     /// Sends a message to the loop that owns a client.
-    pub fn send_to(&self, event_loop: u16, message: Message) {
-        if let Some(mailbox) = self.mailboxes.get(usize::from(event_loop)) {
-            mailbox.send(message);
-        }
+    pub fn send_to(&self, client: &Recipient, message: Message) {
+        mailbox::send(&self.mailboxes, client, message);
+    }
+
+    /// Makes an event loop run an iteration.
+    pub fn wake(&self, event_loop: u16) {
+        self.mailboxes[usize::from(event_loop)].send(Message::Wake);
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ochre_acl::User;
 use ochre_base::clock::Millis;
 use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::recipient::Recipient;
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
@@ -372,6 +373,11 @@ impl Session {
     #[inline]
     pub fn id(&self) -> u64 {
         self.info.id
+    }
+
+    /// The address by which other threads reach the client.
+    pub fn recipient(&self) -> Recipient {
+        self.info.recipient.clone()
     }
 
     /// Whether the client's next command must wait.

@@ -77,3 +77,39 @@ fn every_message_arrives() {
         5_000,
     );
 }
+
+/// G6: a client's messages keep their order while its connection migrates back and forth.
+#[test]
+fn messages_follow_a_migrating_client_in_order() {
+    use ochre_base::recipient::Recipient;
+    use ochre_engine::state::mailbox::{migrate, send};
+
+    let scenario = || {
+        let mailboxes = Arc::new([(); 2].map(|()| Mailbox::new(Box::new(Rope(Arc::default())))));
+        let client = Recipient::new(1, 0);
+        let sender = shuttle::thread::spawn({
+            let mailboxes = Arc::clone(&mailboxes);
+            let client = client.clone();
+            move || (0..4).for_each(|n| send(&*mailboxes, &client, Message::reply(1, vec![n])))
+        });
+
+        let mut seen = Vec::new();
+        let mut receive = |index: usize| {
+            let mut messages = Vec::new();
+            mailboxes[index].take(&mut messages, &mut Vec::new(), &[]);
+            for message in messages {
+                let Message::Served { reply, .. } = message else { unreachable!() };
+                seen.push(reply.front()[0]);
+            }
+        };
+        for to in [1, 0, 1] {
+            migrate(&*mailboxes, &client, to, Box::new(()));
+            receive(to.into());
+        }
+
+        sender.join().unwrap();
+        receive(1);
+        assert_eq!(seen, [0, 1, 2, 3]);
+    };
+    shuttle::check_random(scenario, 2000);
+}

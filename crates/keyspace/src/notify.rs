@@ -8,6 +8,8 @@
 //! that no reader keeps a stale value: either the read came after the write, or the write finds the
 //! registration.
 
+use ochre_base::recipient::Recipient;
+
 /// The classes of keyspace events, by their letters in notify-keyspace-events. The value is the
 /// class's bit there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +83,10 @@ impl Interest {
 }
 
 /// A tracking client that has read a key and may have cached it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reader {
-    /// The client's event loop.
-    pub event_loop: u16,
-    /// The client ID.
-    pub client: u64,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// NOLOOP: skip invalidations caused by the client's own writes.
     pub noloop: bool,
 }

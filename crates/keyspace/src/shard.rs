@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::Millis;
 use ochre_base::memory::{Uncounted, Working, occupied};
+use ochre_base::recipient::Recipient;
 use ochre_base::slot::slot_of;
 use ochre_types::capture::{Remains, Step};
 use ochre_types::table::Stretch;
@@ -47,10 +48,8 @@ pub trait Follower: std::fmt::Debug + Send + Sync {
 /// A client that waits in one or more keys' queues.
 #[derive(Debug)]
 pub struct Waiter {
-    /// Loop that owns the client.
-    pub event_loop: u16,
-    /// The client's id.
-    pub client: u64,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// Set by the event that ends the wait: the writer that serves it, its timeout, its
     /// disconnection, CLIENT UNBLOCK. Exactly one wins.
     claimed: AtomicBool,
@@ -97,11 +96,11 @@ pub struct BlockedCommand {
 
 impl Waiter {
     /// Creates an unclaimed waiter.
-    pub fn new(event_loop: u16, client: u64, command: BlockedCommand) -> Self {
+    pub fn new(recipient: Recipient, command: BlockedCommand) -> Self {
         let words = command.keys.iter().chain(&command.args).chain(&command.also);
         let sizes = words.map(|word| occupied(word.capacity()) + size_of::<Vec<u8>>());
         let size = Uncounted::new(sizes.sum());
-        Self { event_loop, client, claimed: AtomicBool::new(false), command, size }
+        Self { recipient, claimed: AtomicBool::new(false), command, size }
     }
 
     /// Heap bytes of the blocked command.
@@ -356,7 +355,7 @@ impl Shard {
             self.note_entered(key);
             return (true, true);
         };
-        match readers.iter_mut().find(|known| known.client == reader.client) {
+        match readers.iter_mut().find(|known| known.recipient == reader.recipient) {
             Some(known) => {
                 *known = reader;
                 (false, false)

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::recipient::Recipient;
 use ochre_keyspace::admission::queue::Need;
 use ochre_keyspace::admission::{Refusal, Runner};
 use ochre_keyspace::db::{Key, NewValue, Text};
@@ -183,7 +184,7 @@ fn exactly_one_thread_claims_a_waiter() {
                 needs_primary: false,
                 peer: None,
             };
-            let waiter = Arc::new(Waiter::new(0, 1, command));
+            let waiter = Arc::new(Waiter::new(Recipient::new(1, 0), command));
             let id = shards.of(Key::new(b"k").hash);
             shards.visit(id, |shard| shard.wait(0, b"k", Arc::clone(&waiter)));
             let writers: Vec<_> = (0..2)

@@ -8,8 +8,7 @@
 //! Subscriptions are numbered. A message goes only to those up to its horizon: the newest
 //! subscription when its command began to publish.
 //!
-//! Subscribers are sorted by their loop, so that one message goes to each loop, however many of its
-//! clients listen. Costs: subscribe and unsubscribe O(log N) with N subscribers of the name; publish
+//! Costs: subscribe and unsubscribe O(log N) with N subscribers of the name; publish
 //! O(N + P) with P patterns.
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +18,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use ochre_base::glob::{self, Case};
 use ochre_base::key_hasher::KeyHasher;
 use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::recipient::Recipient;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The kind of subscription.
@@ -34,18 +34,9 @@ pub enum Kind {
     Monitor = 3,
 }
 
-/// A subscribed client and its event loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subscriber {
-    /// The client's event loop.
-    pub event_loop: u16,
-    /// The client ID.
-    pub client: u64,
-}
-
-/// The subscribers of one channel or pattern, ordered by event loop, each with its subscription's
-/// sequence number.
-pub type Subscribers = BTreeMap<Subscriber, u64>;
+/// The subscribers of one channel or pattern by client ID, each with its subscription's sequence
+/// number.
+pub type Subscribers = BTreeMap<u64, (Recipient, u64)>;
 
 /// The subscribers of each name, with the memory that the entry excludes from `maxmemory`.
 type Table = HashMap<Box<[u8]>, (Subscribers, Uncounted), BuildHasherDefault<KeyHasher>>;
@@ -82,11 +73,11 @@ impl Publisher<'_> {
         kind: Kind,
         channel: &[u8],
         horizon: u64,
-        mut deliver: impl FnMut(Option<&[u8]>, &mut dyn Iterator<Item = Subscriber>),
+        mut deliver: impl FnMut(Option<&[u8]>, &mut dyn Iterator<Item = &Recipient>),
     ) {
         let mut visit = |pattern, subscribers: &Subscribers| {
-            let known = subscribers.iter().filter(|(_, number)| **number <= horizon);
-            deliver(pattern, &mut known.map(|(subscriber, _)| *subscriber));
+            let known = subscribers.values().filter(|(_, number)| *number <= horizon);
+            deliver(pattern, &mut known.map(|(subscriber, _)| subscriber));
         };
         if let Some((subscribers, _)) = self.0[kind as usize].get(channel) {
             visit(None, subscribers);
@@ -113,26 +104,27 @@ impl Channels {
     }
 
     /// Subscribes a client to a channel or pattern.
-    pub fn subscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
+    pub fn subscribe(&self, kind: Kind, name: &[u8], subscriber: Recipient) {
         let table = &mut self.tables()[kind as usize];
         let number = self.last_number.fetch_add(1, Ordering::AcqRel) + 1;
         match table.get_mut(name) {
             Some((subscribers, _)) => {
-                subscribers.entry(subscriber).or_insert(number);
+                subscribers.entry(subscriber.id()).or_insert((subscriber, number));
             }
             None => {
                 let size = Uncounted::new(occupied(name.len()) + ENTRY_BYTES);
-                table.insert(name.into(), (Subscribers::from([(subscriber, number)]), size));
+                let first = (subscriber.id(), (subscriber, number));
+                table.insert(name.into(), (Subscribers::from([first]), size));
                 self.counts[kind as usize].store(table.len(), Ordering::Release);
             }
         }
     }
 
     /// Unsubscribes a client from a channel or pattern.
-    pub fn unsubscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
+    pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: u64) {
         let table = &mut self.tables()[kind as usize];
         if let Some((subscribers, _)) = table.get_mut(name) {
-            subscribers.remove(&subscriber);
+            subscribers.remove(&client);
             if subscribers.is_empty() {
                 table.remove(name);
                 shrink(table);
@@ -145,7 +137,7 @@ impl Channels {
     pub fn unsubscribe_clients(&self, chosen: impl Fn(u64) -> bool) {
         for (table, count) in self.tables().iter_mut().zip(&self.counts) {
             table.retain(|_, (subscribers, _)| {
-                subscribers.retain(|subscriber, _| !chosen(subscriber.client));
+                subscribers.retain(|client, _| !chosen(*client));
                 !subscribers.is_empty()
             });
             shrink(table);
@@ -194,8 +186,8 @@ impl Channels {
 mod tests {
     use super::*;
 
-    fn client(event_loop: u16, client: u64) -> Subscriber {
-        Subscriber { event_loop, client }
+    fn client(event_loop: u16, client: u64) -> Recipient {
+        Recipient::new(client, event_loop)
     }
 
     /// One recorded delivery: the matching pattern, if any, and the client IDs.
@@ -206,7 +198,7 @@ mod tests {
         let publisher = channels.publisher();
         let horizon = channels.newest();
         publisher.each_match(Kind::Channel, channel, horizon, |pattern, subscribers| {
-            let clients = subscribers.map(|subscriber| subscriber.client).collect();
+            let clients = subscribers.map(Recipient::id).collect();
             heard.push((pattern.map(<[u8]>::to_vec), clients));
         });
         let receivers = publisher.receivers(Kind::Channel, channel, horizon);
@@ -224,7 +216,7 @@ mod tests {
         channels.subscribe(Kind::Shard, b"news", client(1, 9));
         let (receivers, all) = heard(&channels, b"news");
         assert_eq!(receivers, 3);
-        assert_eq!(all, [(None, vec![7, 5]), (Some(b"n*".to_vec()), vec![5])]);
+        assert_eq!(all, [(None, vec![5, 7]), (Some(b"n*".to_vec()), vec![5])]);
         assert_eq!(channels.publisher().receivers(Kind::Shard, b"news", u64::MAX), 1);
         assert_eq!(channels.publisher().receivers(Kind::Shard, b"nothing", u64::MAX), 0);
         assert_eq!(
@@ -232,10 +224,10 @@ mod tests {
             2,
             "the first two only"
         );
-        channels.unsubscribe(Kind::Channel, b"news", client(1, 5));
-        channels.unsubscribe(Kind::Channel, b"news", client(3, 3));
+        channels.unsubscribe(Kind::Channel, b"news", 5);
+        channels.unsubscribe(Kind::Channel, b"news", 3);
         assert_eq!(channels.subscribers(Kind::Channel, b"news"), 1);
-        channels.unsubscribe(Kind::Channel, b"news", client(0, 7));
+        channels.unsubscribe(Kind::Channel, b"news", 7);
         assert_eq!(channels.count(Kind::Channel), 0);
         assert_eq!(heard(&channels, b"nothing").0, 1);
         assert_eq!(heard(&channels, b"other").0, 0);

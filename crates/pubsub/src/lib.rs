@@ -7,5 +7,5 @@
 mod channels;
 mod prefixes;
 
-pub use channels::{Channels, Kind, Publisher, Subscriber, Subscribers};
+pub use channels::{Channels, Kind, Publisher, Subscribers};
 pub use prefixes::{Prefixes, Target};

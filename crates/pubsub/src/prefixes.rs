@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ochre_base::recipient::Recipient;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 /// Delivery settings of a client that uses broadcast tracking.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The client's event loop.
-    pub event_loop: u16,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// NOLOOP: skip invalidations caused by the client's own writes.
     pub noloop: bool,
 }
@@ -33,9 +34,9 @@ impl Prefixes {
     }
 
     /// Registers a client for a prefix. The empty prefix matches all keys.
-    pub fn add(&self, prefix: &[u8], client: u64, target: Target) {
+    pub fn add(&self, prefix: &[u8], target: Target) {
         let mut table = self.table();
-        table.entry(prefix.into()).or_default().insert(client, target);
+        table.entry(prefix.into()).or_default().insert(target.recipient.id(), target);
         self.count.store(table.len(), Ordering::Release);
     }
 
@@ -62,17 +63,17 @@ impl Prefixes {
         &self,
         keys: &[(Vec<u8>, u16)],
         writer: u64,
-        mut notify: impl FnMut(&[(&[u8], u16)], &[(u16, u64)]),
+        mut notify: impl FnMut(&[(&[u8], u16)], &[&Recipient]),
     ) {
         for (prefix, clients) in &*self.table() {
             let matching = keys.iter().filter(|(name, _)| name.starts_with(prefix));
             let mut names = Vec::from_iter(matching.map(|(name, db)| (name.as_slice(), *db)));
             names.sort_unstable();
             names.dedup();
-            let targets: Vec<(u16, u64)> = clients
+            let targets: Vec<&Recipient> = clients
                 .iter()
                 .filter(|(client, target)| !(target.noloop && **client == writer))
-                .map(|(client, target)| (target.event_loop, *client))
+                .map(|(_, target)| &target.recipient)
                 .collect();
             if !names.is_empty() && !targets.is_empty() {
                 notify(&names, &targets);
@@ -88,23 +89,23 @@ mod tests {
     #[test]
     fn clients_get_the_keys_that_match_their_prefixes() {
         let prefixes = Prefixes::default();
-        let noloop = Target { event_loop: 1, noloop: true };
-        let all = Target { event_loop: 0, noloop: false };
-        prefixes.add(b"user:", 5, noloop);
-        prefixes.add(b"user:", 6, all);
-        prefixes.add(b"", 7, all);
-        prefixes.add(b"none", 8, all);
+        let target = |id| Target { recipient: Recipient::new(id, 0), noloop: id == 5 };
+        prefixes.add(b"user:", target(5));
+        prefixes.add(b"user:", target(6));
+        prefixes.add(b"", target(7));
+        prefixes.add(b"none", target(8));
         assert_eq!(prefixes.count(), 3);
         let keys = ["user:2", "user:1", "x", "user:1"].map(|name| (Vec::from(name), 0));
         let mut told = Vec::new();
         prefixes.each_match(&keys, 5, |names, targets| {
-            told.push((names.iter().map(|(name, _)| name.to_vec()).collect(), targets.to_vec()));
+            told.push((
+                names.iter().map(|(name, _)| name.to_vec()).collect(),
+                Vec::from_iter(targets.iter().map(|it| it.id())),
+            ));
         });
         let names = |list: &[&str]| list.iter().map(|name| name.as_bytes().to_vec()).collect();
-        let expected: [(Vec<Vec<u8>>, _); 2] = [
-            (names(&["user:1", "user:2", "x"]), vec![(0, 7)]),
-            (names(&["user:1", "user:2"]), vec![(0, 6)]),
-        ];
+        let expected: [(Vec<Vec<u8>>, _); 2] =
+            [(names(&["user:1", "user:2", "x"]), vec![7]), (names(&["user:1", "user:2"]), vec![6])];
         assert_eq!(told, expected);
         prefixes.remove(b"user:", 5);
         prefixes.remove(b"user:", 6);

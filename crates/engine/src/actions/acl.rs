@@ -325,8 +325,10 @@ pub(crate) fn still_allows(
     args: &[&[u8]],
     compat: Compat,
 ) -> Result {
-    let info =
-        engine.clients.by_id(waiter.client).ok_or(ReplyError::fixed("ERR the client has gone"))?;
+    let info = engine
+        .clients
+        .by_id(waiter.recipient.id())
+        .ok_or(ReplyError::fixed("ERR the client has gone"))?;
     let name = info.user();
     let user = engine.acl.users().find(&name).cloned();
     let row = outer(engine.registry, row);
@@ -456,7 +458,7 @@ pub(crate) fn close_listeners_of(cx: &mut Context<'_>, user: &User) {
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         cx.engine.channels.each(kind, |name, subscribers| {
             if !user.may_listen(name, kind == Kind::Pattern) {
-                suspects.extend(subscribers.keys().map(|subscriber| subscriber.client));
+                suspects.extend(subscribers.keys().copied());
             }
         });
     }

@@ -8,30 +8,24 @@
 //! A command that ends a subscription first stops new pushes, then writes the waiting ones, and then
 //! its reply. So no message follows the confirmation.
 
+use ochre_base::recipient::Recipient;
 use ochre_resp::Protocol;
 
 use crate::actions::tracking;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
-use crate::state::mailbox::Push;
+use crate::state::mailbox::{self, Push};
 
-/// Queues a push for clients, each given as its event loop and ID, in ascending order.
-pub(crate) fn post(engine: &Engine, clients: impl Iterator<Item = (u16, u64)>, push: &Push) {
-    let mut rest = clients.peekable();
-    while let Some((event_loop, first)) = rest.next() {
-        let mut clients = vec![first];
-        while let Some((_, client)) = rest.next_if(|(other, _)| *other == event_loop) {
-            clients.push(client);
-        }
-        engine.mailboxes[usize::from(event_loop)].push(clients, push.clone());
-    }
+/// Queues a push for clients whose IDs ascend.
+pub(crate) fn post<'r>(engine: &Engine, clients: impl Iterator<Item = &'r Recipient>, push: &Push) {
+    mailbox::push(&engine.mailboxes, clients, push);
 }
 
 /// Writes the pushes that wait for the client, unless its reply to a transaction has begun.
 pub fn deliver(cx: &mut Context<'_>) {
     if cx.held.is_none() {
-        let mailbox = &cx.engine.mailboxes[usize::from(cx.session.info.event_loop)];
+        let mailbox = &cx.engine.mailboxes[usize::from(cx.session.info.recipient.event_loop())];
         for push in mailbox.take_pushes_of(cx.session.id()) {
             write(cx.engine, cx.session, &push, cx.out.buffer());
         }

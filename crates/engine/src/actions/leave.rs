@@ -47,7 +47,7 @@ fn disconnect(engine: &Engine, victims: &[Arc<ClientInfo>]) {
         }
         // No event loop owns the link to the primary; its thread polls `is_killed`.
         if !victim.has_flag(FLAG_PRIMARY) {
-            engine.send_to(victim.event_loop, Message::Kill { client: victim.id });
+            engine.send_to(&victim.recipient, Message::Kill { client: victim.id });
         }
     }
     if !listeners.is_empty() {

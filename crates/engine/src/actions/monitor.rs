@@ -6,7 +6,7 @@ use ochre_command::pending::Notice;
 use ochre_command::spec::{Flags, Group};
 use ochre_pubsub::Kind;
 
-use crate::actions::{pubsub, slowlog};
+use crate::actions::slowlog;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
@@ -23,14 +23,14 @@ pub(crate) fn is_on(engine: &Engine) -> bool {
 pub(crate) fn start(engine: &Engine, session: &mut Session) {
     session.monitor = true;
     session.info.set_flag(FLAG_MONITOR, true);
-    engine.channels.subscribe(Kind::Monitor, b"", pubsub::subscriber(session));
+    engine.channels.subscribe(Kind::Monitor, b"", session.recipient());
 }
 
 /// Ends a client's MONITOR mode, if it is on.
 pub(crate) fn stop(engine: &Engine, session: &mut Session) {
     if std::mem::take(&mut session.monitor) {
         session.info.set_flag(FLAG_MONITOR, false);
-        engine.channels.unsubscribe(Kind::Monitor, b"", pubsub::subscriber(session));
+        engine.channels.unsubscribe(Kind::Monitor, b"", session.id());
     }
 }
 

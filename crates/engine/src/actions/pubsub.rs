@@ -12,7 +12,7 @@ use ochre_command::pending::Notice;
 use ochre_config::special::EventClasses;
 use ochre_keyspace::notify::Interest;
 use ochre_keyspace::shard::DbIndex;
-use ochre_pubsub::{Kind, Publisher, Subscriber};
+use ochre_pubsub::{Kind, Publisher};
 use ochre_resp::{Protocol, Reply};
 
 use crate::actions::{group, inbox};
@@ -33,7 +33,7 @@ const NODE_BYTES: usize = 64;
 
 /// Adds a subscription. Returns the count for the confirmation.
 pub fn subscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]) -> usize {
-    let subscriber = subscriber(session);
+    let subscriber = session.recipient();
     let held = session.subscriptions.get_or_insert_default();
     if held.names[kind as usize].insert(name.into()) {
         held.bytes += occupied(name.len()) + NODE_BYTES;
@@ -45,7 +45,7 @@ pub fn subscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]
 
 /// Removes a subscription. Returns the count for the confirmation.
 pub fn unsubscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]) -> usize {
-    let subscriber = subscriber(session);
+    let subscriber = session.id();
     if let Some(held) = &mut session.subscriptions
         && held.names[kind as usize].remove(name)
     {
@@ -65,10 +65,6 @@ pub fn unsubscribe_all(engine: &Engine, session: &mut Session) {
             unsubscribe(engine, session, kind, &name);
         }
     }
-}
-
-pub(crate) fn subscriber(session: &Session) -> Subscriber {
-    Subscriber { event_loop: session.info.event_loop, client: session.id() }
 }
 
 /// The count in a confirmation: channels plus patterns, or shard channels alone.
@@ -105,7 +101,7 @@ fn show(engine: &Engine, session: &mut Session) {
 /// subscriptions afterwards.
 pub(crate) fn drain(cx: &mut Context<'_>, kind: Kind, names: &[impl AsRef<[u8]>]) {
     for name in names {
-        cx.engine.channels.unsubscribe(kind, name.as_ref(), subscriber(cx.session));
+        cx.engine.channels.unsubscribe(kind, name.as_ref(), cx.session.id());
     }
     inbox::deliver(cx);
 }
@@ -176,7 +172,6 @@ pub(crate) fn send(
             }
             Notice::Monitor(line) => {
                 publisher.each_match(Kind::Monitor, b"", *horizon, |_, monitors| {
-                    let monitors = monitors.map(|monitor| (monitor.event_loop, monitor.client));
                     inbox::post(
                         engine,
                         monitors,
@@ -213,8 +208,7 @@ fn post(
             (_, Some(pattern)) => encode(&[b"pmessage", pattern, channel, payload]),
             (_, None) => encode(&[b"message", channel, payload]),
         };
-        let clients = subscribers.map(|subscriber| (subscriber.event_loop, subscriber.client));
-        inbox::post(engine, clients, &Push::Message(message).held_in(leader_term));
+        inbox::post(engine, subscribers, &Push::Message(message).held_in(leader_term));
     });
 }
 

@@ -73,11 +73,11 @@ pub fn wake_loops(engine: &Engine, but: Option<u16>) {
         return;
     }
     let mut loops: Vec<u16> =
-        engine.replicas.all().iter().map(|replica| replica.event_loop).collect();
+        engine.replicas.all().iter().map(|replica| replica.recipient.event_loop()).collect();
     loops.sort_unstable();
     loops.dedup();
     for event_loop in loops.into_iter().filter(|event_loop| Some(*event_loop) != but) {
-        engine.send_to(event_loop, Message::Wake);
+        engine.wake(event_loop);
     }
 }
 
@@ -126,7 +126,7 @@ pub fn serve_waiting(engine: &Engine) {
             } else {
                 wait.write(engine, &mut Reply::new(&mut reply, protocol));
             }
-            engine.send_to(waiter.event_loop, Message::reply(waiter.client, reply));
+            engine.send_to(&waiter.recipient, Message::reply(waiter.recipient.id(), reply));
         }
         false
     });

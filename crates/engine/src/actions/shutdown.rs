@@ -217,10 +217,9 @@ fn resume_service(engine: &Engine, stage: &mut Option<Stage>) {
     engine.shutdown.on.store(false, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, false);
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {
-        let event_loop = waiter.event_loop;
-        let client = waiter.client;
+        let client = waiter.recipient.id();
         let reply = format!("-{FAILED_TEXT}\r\n").into_bytes();
-        engine.send_to(event_loop, Message::reply(client, reply));
+        engine.send_to(&waiter.recipient, Message::reply(client, reply));
     }
     engine.send_to_all(|| Message::Wake);
 }

@@ -18,6 +18,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_base::memory::Working;
+use ochre_base::recipient::Recipient;
 use ochre_command::pending::Pushes;
 use ochre_command::spec::Flags;
 use ochre_keyspace::db::Key;
@@ -56,9 +57,9 @@ pub fn start(engine: &Engine, session: &mut Session, mut tracking: Tracking) {
         engine.tracking.clients.fetch_add(1, Ordering::Relaxed);
     }
     engine.tracking.has_redirects.fetch_or(tracking.redirect != 0, Ordering::AcqRel);
-    let target = Target { event_loop: session.info.event_loop, noloop: tracking.noloop };
+    let target = Target { recipient: session.recipient(), noloop: tracking.noloop };
     for prefix in &tracking.prefixes {
-        engine.tracking.prefixes.add(prefix, session.id(), target);
+        engine.tracking.prefixes.add(prefix, target.clone());
     }
     let sizes = tracking.prefixes.iter().map(|prefix| 2 * prefix.len() + PREFIX_BOOKS);
     tracking.prefix_bytes = sizes.sum();
@@ -103,12 +104,8 @@ pub(crate) fn remember(
     let Some(tracking) = session.tracking.as_ref().filter(|tracking| tracking.registers()) else {
         return;
     };
-    let reader = Reader {
-        event_loop: session.info.event_loop,
-        client: session.id(),
-        noloop: tracking.noloop,
-    };
     for key in keys {
+        let reader = Reader { recipient: session.recipient(), noloop: tracking.noloop };
         let (new, added) = locked.shard_mut(key.hash).track(key.name, reader);
         engine.tracking.keys.fetch_add(i64::from(new), Ordering::Relaxed);
         if added {
@@ -195,7 +192,7 @@ pub(crate) fn receive(
 
     if engine.clients.receiver(tracking.redirect).is_some() {
         // The redirection began after the invalidation was posted.
-        return post(engine, vec![(session.info.event_loop, session.id())], names, cause);
+        return post(engine, vec![&session.info.recipient], names, cause);
     }
 
     tracking.broken = true;
@@ -269,10 +266,10 @@ pub(crate) fn send(engine: &Engine, locked: &mut Locked<'_>, pushes: &Pushes, wr
 fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
     engine.tracking.keys.fetch_sub(1, Ordering::Relaxed);
     engine.tracking.bytes.fetch_sub((name.len() + size_of_val(readers)) as i64, Ordering::Relaxed);
-    let targets: Vec<(u16, u64)> = readers
+    let targets: Vec<&Recipient> = readers
         .iter()
-        .filter(|reader| !(reader.noloop && reader.client == writer))
-        .map(|reader| (reader.event_loop, reader.client))
+        .filter(|reader| !(reader.noloop && reader.recipient.id() == writer))
+        .map(|reader| &reader.recipient)
         .collect();
     post(engine, targets, &Some(NameList::of(&[(name, 0)])), Cause::Read);
 }
@@ -297,18 +294,18 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
     engine.tracking.bytes.store(0, Ordering::Relaxed);
     let all = engine.clients.all();
     let tracking = all.iter().filter(|info| info.has_flag(FLAG_TRACKING));
-    let targets = tracking.map(|info| (info.event_loop, info.id)).collect();
+    let targets = tracking.map(|info| &info.recipient).collect();
     post(engine, targets, &None, Cause::Flush);
 }
 
 /// Posts an invalidation to tracking clients, or to the clients that they redirect to.
-fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cause) {
+fn post(engine: &Engine, mut targets: Vec<&Recipient>, names: &Names, cause: Cause) {
     let leader_term = super::group::leader_term_of_commit(engine);
     // `inbox::post` needs the clients in ascending order.
-    targets.sort_unstable();
+    targets.sort_unstable_by_key(|client| client.id());
     if engine.tracking.has_redirects.load(Ordering::Acquire) {
-        targets.retain(|(_, client)| {
-            let Some(info) = engine.clients.by_id(*client) else { return false };
+        targets.retain(|client| {
+            let Some(info) = engine.clients.by_id(client.id()) else { return false };
             let redirect = u64::try_from(info.redirect.load(Ordering::Relaxed)).ok();
             let Some(target) = redirect.and_then(|id| engine.clients.receiver(id)) else {
                 return true;
@@ -317,7 +314,7 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
                 && let Some(names) = readable(engine, &info, names, cause)
             {
                 let push = Push::Invalidate(names, Cause::Redirect).held_in(leader_term.as_ref());
-                inbox::post(engine, [(target.event_loop, target.id)].into_iter(), &push);
+                inbox::post(engine, [&target.recipient].into_iter(), &push);
             }
             false
         });

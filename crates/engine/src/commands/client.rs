@@ -457,7 +457,7 @@ fn unblock(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         .and_then(|id| cx.engine.clients.by_id(id))
         .filter(|info| info.claim_wait());
     if let Some(info) = &blocked {
-        cx.engine.send_to(info.event_loop, Message::Unblock { client: info.id, error });
+        cx.engine.send_to(&info.recipient, Message::Unblock { client: info.id, error });
     }
     cx.reply().integer(i64::from(blocked.is_some()));
     Ok(())

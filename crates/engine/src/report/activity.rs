@@ -55,7 +55,7 @@ pub(super) fn threads(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     let clients = engine.clients.all();
     for index in 0..engine.mailboxes.len() as u16 {
-        let own = clients.iter().filter(|info| info.event_loop == index).count();
+        let own = clients.iter().filter(|info| info.recipient.event_loop() == index).count();
         let (reads, writes) = {
             let stats = engine.stats(index);
             (stats.reads, stats.writes)

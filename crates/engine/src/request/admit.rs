@@ -18,6 +18,7 @@
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
+use ochre_base::recipient::Recipient;
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::queue::{Need, Wait as Request};
 use ochre_keyspace::admission::{Obstacle, Refusal};
@@ -407,19 +408,18 @@ pub(crate) fn await_barrier(engine: &'static Engine, session: &mut Session, vers
 
 /// A waker that resumes the client.
 pub(crate) fn waker(engine: &'static Engine, session: &Session) -> Waker {
-    let resume = Resume { engine, event_loop: session.info.event_loop, client: session.id() };
+    let resume = Resume { engine, recipient: session.recipient() };
     Waker::from(Arc::new(resume))
 }
 
 /// The waker of a client that waits in the admission queue.
 struct Resume {
     engine: &'static Engine,
-    event_loop: u16,
-    client: u64,
+    recipient: Recipient,
 }
 
 impl Wake for Resume {
     fn wake(self: Arc<Self>) {
-        self.engine.send_to(self.event_loop, Message::Resume { client: self.client });
+        self.engine.send_to(&self.recipient, Message::Resume { client: self.recipient.id() });
     }
 }

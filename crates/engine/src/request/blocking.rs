@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
+use ochre_base::recipient::Recipient;
 use ochre_base::token;
 use ochre_command::Key;
 use ochre_command::args::is;
@@ -65,7 +66,7 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
         needs_primary: !cx.worker.follows && row.spec.flags.contains(Flags::WRITE),
         peer: session.peer.clone(),
     };
-    let waiter = Arc::new(Waiter::new(cx.worker.index, session.id(), command));
+    let waiter = Arc::new(Waiter::new(session.recipient(), command));
     for name in &waiter.command.keys {
         locked.shard_mut(Key::new(name).hash).wait(session.db, name, Arc::clone(&waiter));
     }
@@ -92,7 +93,7 @@ pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
         needs_primary: true,
         peer: None,
     };
-    Arc::new(Waiter::new(cx.worker.index, session.id(), command))
+    Arc::new(Waiter::new(session.recipient(), command))
 }
 
 /// Blocks the client without keys or a timeout. If `waiter` is `None`, only the client's event loop
@@ -138,8 +139,8 @@ pub(crate) fn await_acks(
     replication::wait(cx.engine, waiter, wait);
 }
 
-/// The replies for served clients, each with its event loop.
-type Replies = Vec<(u16, Message)>;
+/// The replies for served clients.
+type Replies = Vec<(Recipient, Message)>;
 
 /// Serves the waiters of all keys that became ready, until none can be served.
 #[cold]
@@ -188,7 +189,7 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
             if let Some(place) = args.get_mut(command.key_at) {
                 *place = first.map_or(name, Vec::as_slice);
             }
-            replies.push((waiter.event_loop, serve_one(engine, data, &args, &waiter)));
+            replies.push((waiter.recipient.clone(), serve_one(engine, data, &args, &waiter)));
         }
     }
 }
@@ -228,11 +229,12 @@ fn serve_readers(
         }
 
         if data.find(key).is_none()
-            && let Some(error) = route::redirection_of_waiter(engine, waiter.client, key.name)
+            && let Some(error) =
+                route::redirection_of_waiter(engine, waiter.recipient.id(), key.name)
         {
             let mut reply = Vec::new();
             Reply::new(&mut reply, Protocol::Resp2).error(error.as_bytes());
-            replies.push((waiter.event_loop, Message::reply(waiter.client, reply)));
+            replies.push((waiter.recipient.clone(), Message::reply(waiter.recipient.id(), reply)));
             continue;
         }
 
@@ -241,7 +243,10 @@ fn serve_readers(
         // omitted.
         let locked = &*data.locked;
         let all = waiting::narrow(&args, |name| is_accessible(locked, Key::new(name).hash));
-        replies.push((waiter.event_loop, serve_one(engine, data, &all.unwrap_or(one), &waiter)));
+        replies.push((
+            waiter.recipient.clone(),
+            serve_one(engine, data, &all.unwrap_or(one), &waiter),
+        ));
     }
 }
 
@@ -282,7 +287,12 @@ fn serve_one(
 
     commit::log(engine, data.work, data.db);
     let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);
-    Message::Served { client: waiter.client, reply, time_ns, written_to: data.work.logged_to }
+    Message::Served {
+        client: waiter.recipient.id(),
+        reply,
+        time_ns,
+        written_to: data.work.logged_to,
+    }
 }
 
 /// The error that ends a wait. Redis 7.0 has a special error for a stream that is gone.

@@ -85,11 +85,11 @@ fn commit_with_pushes(
     }
     drop(publisher);
 
-    for (event_loop, message) in served {
+    for (recipient, message) in served {
         if let Some((client, leader_term)) = message.client().zip(leader_term.clone()) {
-            engine.send_to(event_loop, Message::Hold { client, leader_term });
+            engine.send_to(&recipient, Message::Hold { client, leader_term });
         }
-        engine.send_to(event_loop, message);
+        engine.send_to(&recipient, message);
     }
 
     // An exclusive command has locked its shards after it got its time.

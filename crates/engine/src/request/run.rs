@@ -520,5 +520,5 @@ fn drop_replica(cx: &mut Context<'_>, name: &str, start: usize) {
     }
     host.log(&format!("Replica generated a reply to command '{name}', disconnecting it: {line}"));
     cx.out.retract(start);
-    cx.engine.send_to(cx.worker.index, Message::Kill { client: cx.session.id() });
+    cx.engine.send_to(&cx.session.info.recipient, Message::Kill { client: cx.session.id() });
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 
+use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
 
@@ -106,8 +107,8 @@ impl Clients {
 pub struct ClientInfo {
     /// The client ID. IDs start at 1 and are never reused.
     pub id: u64,
-    /// The event loop that owns the client.
-    pub event_loop: u16,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// The remote address of the connection.
     pub addr: String,
     /// The local address of the connection.
@@ -255,7 +256,7 @@ impl ClientInfo {
     pub fn internal() -> Self {
         Self {
             id: 0,
-            event_loop: 0,
+            recipient: Recipient::new(0, 0),
             addr: String::new(),
             laddr: String::new(),
             fd: -1,

@@ -6,15 +6,22 @@
 //! A push stays here until the thread that has its connection takes it, and that thread writes it at
 //! once. So a client's pushes have one order, wherever its commands run ([`crate::actions::inbox`]).
 //!
-//! A mailbox's lock is the last one taken. Its length is bounded by its producers: one message for
+//! **Migration.** All mail for a client is in the mailbox that its [`Recipient`] names. A sender
+//! checks that name under the mailbox's lock. [`migrate`] holds both locks while it changes the name,
+//! and moves the mail and the connection. So no mail is lost or overtaken.
+//!
+//! A mailbox's lock is the last one taken. Two are taken in the order of their loops.
+//! Its length is bounded by its producers: one message for
 //! each waiting client, and pushes until the next iteration, which applies the output limits.
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::{Mutex, MutexGuard};
+use std::any::Any;
 use std::sync::{Arc, PoisonError};
 #[cfg(not(feature = "shuttle"))]
 use std::sync::{Mutex, MutexGuard};
 
+use ochre_base::recipient::Recipient;
 use ochre_os::channel::Sender;
 use ochre_resp::Output;
 
@@ -121,6 +128,9 @@ impl Push {
 /// Pushes in order, each with the ascending IDs of its clients.
 pub type Pushes = Vec<(Vec<u64>, Push)>;
 
+/// A connection on its way to another event loop. Only the server knows its type.
+pub type Migrant = Box<dyn Any + Send>;
+
 /// The source of a snapshot transfer.
 #[derive(Debug)]
 pub enum Form {
@@ -167,12 +177,19 @@ pub struct Mailbox {
 
 #[derive(Default)]
 struct Queue {
+    migrants: Vec<Migrant>,
     messages: Vec<Message>,
     pushes: Pushes,
     /// Older pushes for clients whose connections are currently on other threads.
     kept: Vec<(u64, Push)>,
     /// The loop waits for events, or is about to, and has not been woken.
     asleep: bool,
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.migrants.is_empty() && self.messages.is_empty() && self.pushes.is_empty()
+    }
 }
 
 impl std::fmt::Debug for Mailbox {
@@ -191,9 +208,8 @@ impl Mailbox {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, add: impl FnOnce(&mut Queue)) {
-        let mut queue = self.lock();
-        add(&mut queue);
+    /// Unlocks the queue after an addition, and wakes the loop if it sleeps.
+    fn notify(&self, mut queue: MutexGuard<'_, Queue>) {
         let asleep = std::mem::take(&mut queue.asleep);
         drop(queue);
         if asleep {
@@ -201,20 +217,29 @@ impl Mailbox {
         }
     }
 
-    /// Enqueues a message.
+    /// Enqueues a message for the event loop itself.
     pub fn send(&self, message: Message) {
-        self.add(|queue| queue.messages.push(message));
+        let mut queue = self.lock();
+        queue.messages.push(message);
+        self.notify(queue);
     }
 
-    /// Enqueues a push for clients of this loop. Their IDs ascend.
-    pub(crate) fn push(&self, clients: Vec<u64>, push: Push) {
-        debug_assert!(clients.is_sorted(), "`take_out` searches the IDs");
-        self.add(|queue| queue.pushes.push((clients, push)));
+    /// Marks the event loop as awake, and returns whether it has anything to take.
+    #[inline]
+    pub fn has_mail(&self) -> bool {
+        let mut queue = self.lock();
+        queue.asleep = false;
+        !queue.is_empty()
     }
 
     /// Moves all messages and pushes into the two lists, which must be empty. Pushes for the clients
-    /// in `away` stay.
-    pub fn take(&self, messages: &mut Vec<Message>, pushes: &mut Pushes, away: &[u64]) {
+    /// in `away` stay. Returns the connections that have arrived. Some of the mail may be for them.
+    pub fn take(
+        &self,
+        messages: &mut Vec<Message>,
+        pushes: &mut Pushes,
+        away: &[u64],
+    ) -> Vec<Migrant> {
         let queue = &mut *self.lock();
         queue.asleep = false;
         std::mem::swap(&mut queue.messages, messages);
@@ -222,6 +247,7 @@ impl Mailbox {
         for &client in away {
             queue.kept.extend(take_out(pushes, client).map(|push| (client, push)));
         }
+        std::mem::take(&mut queue.migrants)
     }
 
     /// Takes out the pushes for one client, in order.
@@ -240,9 +266,71 @@ impl Mailbox {
     /// pending.
     pub fn may_sleep(&self) -> bool {
         let mut queue = self.lock();
-        queue.asleep = queue.messages.is_empty() && queue.pushes.is_empty();
+        queue.asleep = queue.is_empty();
         queue.asleep
     }
+}
+
+/// Enqueues a message for a client. It is dropped if the client has no event loop.
+pub fn send(mailboxes: &[Mailbox], client: &Recipient, message: Message) {
+    if let Some((index, mut queue)) = lock_for(mailboxes, client) {
+        queue.messages.push(message);
+        mailboxes[usize::from(index)].notify(queue);
+    }
+}
+
+/// Enqueues a push for clients whose IDs ascend. Each of their event loops gets one entry.
+pub(crate) fn push<'r>(
+    mailboxes: &[Mailbox],
+    clients: impl Iterator<Item = &'r Recipient>,
+    push: &Push,
+) {
+    let has_loop = |client: &&Recipient| usize::from(client.event_loop()) < mailboxes.len();
+    let mut rest = Vec::from_iter(clients.filter(has_loop));
+
+    while let Some((index, mut queue)) = rest.first().and_then(|it| lock_for(mailboxes, it)) {
+        let here = rest.extract_if(.., |client| client.event_loop() == index);
+        let ids = Vec::from_iter(here.map(Recipient::id));
+        debug_assert!(ids.is_sorted(), "`take_out` searches the IDs");
+
+        queue.pushes.push((ids, push.clone()));
+        mailboxes[usize::from(index)].notify(queue);
+    }
+}
+
+/// Locks the mailbox of a client's event loop, and returns the loop's index too.
+fn lock_for<'m>(
+    mailboxes: &'m [Mailbox],
+    client: &Recipient,
+) -> Option<(u16, MutexGuard<'m, Queue>)> {
+    loop {
+        let index = client.event_loop();
+        let queue = mailboxes.get(usize::from(index))?.lock();
+        if client.event_loop() == index {
+            return Some((index, queue));
+        }
+    }
+}
+
+/// Moves a client's connection and its waiting mail to the event loop `to`. The client's present
+/// loop calls this, after it has handled all the mail that it has taken.
+pub fn migrate(mailboxes: &[Mailbox], client: &Recipient, to: u16, connection: Migrant) {
+    let from = client.event_loop();
+    assert_ne!(from, to, "a connection migrates to another event loop");
+
+    let lower = mailboxes[usize::from(from.min(to))].lock();
+    let higher = mailboxes[usize::from(from.max(to))].lock();
+    let (mut source, mut target) = if from < to { (lower, higher) } else { (higher, lower) };
+
+    let id = client.id();
+    debug_assert!(source.kept.iter().all(|(other, _)| *other != id), "the client is not away");
+    client.move_to(to);
+    target.migrants.push(connection);
+    target.messages.extend(source.messages.extract_if(.., |it| it.client() == Some(id)));
+    target.pushes.extend(take_out(&mut source.pushes, id).map(|push| (vec![id], push)));
+
+    drop(source);
+    mailboxes[usize::from(to)].notify(target);
 }
 
 /// Removes a client from the recipients of `pushes`, and yields those that were for it.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::recipient::Recipient;
 use ochre_families::dump::Form;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
 use ochre_resp::{Protocol, Reply};
@@ -47,7 +48,7 @@ pub(crate) struct Pending {
 #[derive(Debug)]
 pub(crate) struct Migration {
     pub(crate) client: u64,
-    pub(crate) event_loop: u16,
+    pub(crate) recipient: Recipient,
     pub(crate) protocol: Protocol,
     pub(crate) db: DbIndex,
     pub(crate) copy: bool,
@@ -168,7 +169,7 @@ impl Round {
 
     /// The event loop that receives the result.
     pub fn event_loop(&self) -> u16 {
-        self.migration.event_loop
+        self.migration.recipient.event_loop()
     }
 
     /// The client that sent MIGRATE.

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
+use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::Mutex;
 use ochre_replication::group::Handshake;
@@ -28,8 +29,8 @@ use super::group::Group;
 pub struct Replica {
     /// The replica's client id.
     pub client: u64,
-    /// The event loop that owns the connection.
-    pub event_loop: u16,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// The replica's address, without a port.
     pub ip: String,
     /// The listening port that the replica announced.

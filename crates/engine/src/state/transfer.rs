@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::memory::Uncounted;
+use ochre_base::recipient::Recipient;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
 /// A snapshot file that the host has opened for one replica.
@@ -33,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A replica's request for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncRequest {
-    /// The event loop that owns the connection.
-    pub event_loop: u16,
+    /// The client's address within the server.
+    pub recipient: Recipient,
     /// The replica's client id.
     pub client: u64,
     /// Send the replication ID and offset first.

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::recipient::Recipient;
 use ochre_config::{Config, Environment, Settings};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Parser};
@@ -117,7 +118,7 @@ impl Bench {
             let addr = format!("127.0.0.1:{id}");
             let info = Arc::new(ClientInfo {
                 id,
-                event_loop,
+                recipient: Recipient::new(id, event_loop),
                 addr,
                 is_local: true,
                 ..ClientInfo::internal()
@@ -138,7 +139,7 @@ impl Bench {
     /// Calls `act` with a client's context, unless the client has disconnected.
     fn with<R>(&mut self, id: u64, act: impl FnOnce(&mut Context<'_>) -> R) {
         let Client { session, output: out, is_closed, .. } = self.clients.get_mut(&id).unwrap();
-        let worker = self.loops.get_mut(&session.info.event_loop).unwrap();
+        let worker = self.loops.get_mut(&session.info.recipient.event_loop()).unwrap();
         if !*is_closed {
             act(&mut Context { engine: self.engine, worker, session, out, held: None });
         }
@@ -176,7 +177,7 @@ impl Bench {
         let now = self.host.now();
         let Client { session, parser, input, output, is_closed } =
             self.clients.get_mut(&id).unwrap();
-        let worker = self.loops.get_mut(&session.info.event_loop).unwrap();
+        let worker = self.loops.get_mut(&session.info.recipient.event_loop()).unwrap();
         worker.begin_iteration(engine, now);
         delivery::resume(engine, session);
         if *is_closed || session.is_waiting() {

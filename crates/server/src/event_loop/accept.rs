@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
 use ochre_base::plant;
+use ochre_base::recipient::Recipient;
 use ochre_config::Settings;
 use ochre_config::snapshot::TlsUser;
 use ochre_engine::engine::Engine;
@@ -205,7 +206,7 @@ impl EventLoop {
                 return self.reject(&mut socket, TOO_MANY);
             }
             if let Some(oldest) = self.engine.clients.add_reserved(Arc::clone(&info)) {
-                self.engine.send_to(oldest.event_loop, Message::Kill { client: oldest.id });
+                self.engine.send_to(&oldest.recipient, Message::Kill { client: oldest.id });
             }
         }
 
@@ -344,9 +345,10 @@ fn client_info(
     laddr: String,
 ) -> ClientInfo {
     let now = worker.now.steady_ms / 1000;
+    let id = engine.clients.next_id();
     ClientInfo {
-        id: engine.clients.next_id(),
-        event_loop: worker.index,
+        id,
+        recipient: Recipient::new(id, worker.index),
         addr,
         laddr,
         fd: socket.fd(),

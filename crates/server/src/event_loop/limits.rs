@@ -174,12 +174,10 @@ impl EventLoop {
 
             crate::process::log::verbose(&format!("Evicting client: {}", shown(&info)));
             self.engine.stats(self.worker.index).evicted_clients += 1;
-            if info.event_loop == self.worker.index {
-                if let Some(index) = self.io.connections.index_of(info.id) {
-                    self.close(index);
-                }
+            if let Some(index) = self.io.connections.index_of(info.id) {
+                self.close(index);
             } else {
-                self.engine.send_to(info.event_loop, Message::Kill { client: info.id });
+                self.engine.send_to(&info.recipient, Message::Kill { client: info.id });
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The entry that represents a link in CLIENT LIST and CLIENT KILL.
 
+use ochre_base::recipient::Recipient;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_net::client::Stream;
@@ -11,9 +12,10 @@ const NO_LOOP: u16 = u16::MAX;
 pub(super) fn pseudo_client(engine: &Engine, stream: &Stream, now_s: i64) -> ClientInfo {
     let [addr, laddr] = [stream.socket().peer_addr(), stream.socket().local_addr()]
         .map(|address| address.map(|address| address.to_string()).unwrap_or_default());
+    let id = engine.clients.next_id();
     ClientInfo {
-        id: engine.clients.next_id(),
-        event_loop: NO_LOOP,
+        id,
+        recipient: Recipient::new(id, NO_LOOP),
         addr,
         laddr,
         fd: stream.socket().number(),

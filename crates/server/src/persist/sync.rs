@@ -280,7 +280,7 @@ impl Start {
         };
         let client = request.client;
         let snapshot = Some(snapshot);
-        engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
+        engine.send_to(&request.recipient, Message::Snapshot { client, snapshot });
     }
 }
 
@@ -289,7 +289,7 @@ fn refuse(engine: &Engine, requests: &[SyncRequest]) {
     for request in requests {
         let client = request.client;
         let snapshot = None;
-        engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
+        engine.send_to(&request.recipient, Message::Snapshot { client, snapshot });
     }
 }
 
@@ -419,7 +419,7 @@ mod tests {
 
     fn waiting(client: u64, since_ms: i64, takes_stream: bool) -> Waiting {
         let request = SyncRequest {
-            event_loop: 0,
+            recipient: ochre_base::recipient::Recipient::new(client, 0),
             client,
             announces: true,
             takes_stream,

@@ -533,8 +533,8 @@ fn order(
             if waiter.claim() {
                 let mut reply = Vec::new();
                 write(&answers, &mut Reply::new(&mut reply, protocol));
-                let client = waiter.client;
-                engine.send_to(waiter.event_loop, Message::reply(client, reply));
+                let client = waiter.recipient.id();
+                engine.send_to(&waiter.recipient, Message::reply(client, reply));
             }
         }),
     );

@@ -116,8 +116,8 @@ pub(super) fn rebalance(
         if answered.claim() {
             let mut reply = Vec::new();
             write(&outcome, &options, &mut Reply::new(&mut reply, protocol));
-            let client = answered.client;
-            engine.send_to(answered.event_loop, Message::reply(client, reply));
+            let client = answered.recipient.id();
+            engine.send_to(&answered.recipient, Message::reply(client, reply));
         }
     };
 

@@ -199,7 +199,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
 
     let mut migration = Migration {
         client: cx.session.id(),
-        event_loop: cx.worker.index,
+        recipient: cx.session.recipient(),
         protocol: cx.session.protocol,
         db: cx.session.db,
         copy: request.copy,

@@ -161,10 +161,11 @@ pub fn finish(engine: &'static Engine, round: Round) {
     }
 
     worker.flush_counts(engine);
-    let Migration { client, event_loop, written_to, .. } = migration;
+    let Migration { client, written_to, .. } = migration;
+    let recipient = migration.recipient.clone();
     migration.end(engine);
     engine
-        .send_to(event_loop, Message::Served { client, reply: out.into(), time_ns: 0, written_to });
+        .send_to(&recipient, Message::Served { client, reply: out.into(), time_ns: 0, written_to });
 }
 
 fn replied(text: &str) -> String {

@@ -102,7 +102,7 @@ pub(super) fn close_older_links(engine: &Engine, new: &Replica) {
 
     for old in engine.replicas.all() {
         if old.group_link.as_ref().is_some_and(is_same_node) {
-            engine.send_to(old.event_loop, Message::Kill { client: old.client });
+            engine.send_to(&old.recipient, Message::Kill { client: old.client });
         }
     }
 }

@@ -211,7 +211,7 @@ fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
         wants.reader = ReplicaVersion::OlderRedis;
     }
     let request = SyncRequest {
-        event_loop: cx.worker.index,
+        recipient: cx.session.recipient(),
         client: cx.session.id(),
         announces,
         takes_stream: announced.eof,
@@ -245,7 +245,7 @@ fn become_replica(
     let offset = from.unwrap_or(0);
     let replica = Arc::new(Replica {
         client: id,
-        event_loop: cx.worker.index,
+        recipient: cx.session.recipient(),
         ip: announced.ip.clone().unwrap_or(ip),
         port: announced.port.into(),
         online: from.is_some().into(),
