@@ -1,8 +1,9 @@
 //! A process-wide histogram of the time that threads sleep on shard locks.
 //!
-//! Waits that end while spinning are not counted: they are negligible, and reading a clock would
-//! lengthen them. Waits caused by the snapshot thread are counted separately.
+//! Waits caused by the snapshot thread are counted separately. The time of spinning is counted for
+//! each thread ([`Spinning`]), so that an event loop does not take it for load.
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -53,6 +54,39 @@ impl Waits {
         }
         text
     }
+}
+
+thread_local! {
+    static SPIN_NS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// A span in which the thread spins for a lock. It ends when this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Spinning {
+    began_ns: u64,
+}
+
+impl Spinning {
+    /// Begins the span.
+    pub fn begin() -> Self {
+        Self { began_ns: now_ns() }
+    }
+}
+
+impl Drop for Spinning {
+    fn drop(&mut self) {
+        SPIN_NS.set(SPIN_NS.get() + now_ns().saturating_sub(self.began_ns));
+    }
+}
+
+fn now_ns() -> u64 {
+    if cfg!(miri) { 0 } else { ochre_os::time::monotonic().as_nanos() as u64 }
+}
+
+/// The time for which this thread has spun since the last call, in nanoseconds.
+pub fn take_spin_ns() -> u64 {
+    SPIN_NS.take()
 }
 
 #[cfg(test)]

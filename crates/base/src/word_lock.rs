@@ -101,6 +101,7 @@ unsafe impl RawMutex for WordLock {
 impl WordLock {
     #[cold]
     fn wait(&self) {
+        let spinning = lock_waits::Spinning::begin();
         for _ in 0..SPINS {
             // Unlike a try-lock, a load does not steal the cache line from the holder.
             if !self.is_locked() && self.try_lock() {
@@ -108,6 +109,7 @@ impl WordLock {
             }
             ochre_os::thread::spin();
         }
+        drop(spinning);
 
         let mut began_us = None;
         let mut for_walker = false;

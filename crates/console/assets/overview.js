@@ -144,7 +144,9 @@ function lanes() {
     label(
       t('Event loops'),
       readout(it => unit(number((100 * busy(it).reduce((a, b) => a + b, 0)) / (it.busy.length || 1)), '%')),
-      readout(it => t('busiest {0} %', number(100 * Math.max(0, ...busy(it))))),
+      readout(it =>
+        t('busiest {0} %, {1} active now', number(100 * Math.max(0, ...busy(it))), S.info.active_event_loops ?? '-'),
+      ),
     ),
     lane(loops),
   ];

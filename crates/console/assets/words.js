@@ -244,7 +244,7 @@ export const zh = {
   'Network': '网络',
   'in {0}, out {1}': '入 {0}，出 {1}',
   'Event loops': '事件循环',
-  'busiest {0} %': '最忙 {0} %',
+  'busiest {0} %, {1} active now': '最忙 {0} %，当前 {1} 个活跃',
   'Command': '命令',
   'Mean': '平均',
   'p99 since start': '启动以来的 p99',

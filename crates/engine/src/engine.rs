@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
@@ -121,6 +121,7 @@ pub struct Engine {
     pub clients: Clients,
     /// One mailbox per event loop.
     pub(crate) mailboxes: Vec<Mailbox>,
+    active_loops: AtomicUsize,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
     /// The last figures of the allocator and the kernel for INFO, with their time in steady
@@ -224,7 +225,9 @@ impl Engine {
             usize::try_from(runtime.settings.backlog_bytes).unwrap_or(usize::MAX),
         );
         log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
-        let shards = Shards::for_loops(loops);
+        let shards = Shards::for_loops(loops.min(loops_for_memory(runtime.maxmemory)));
+        // The other loops may never become active.
+        let rows = |index| if index == 0 { registry.rows().len() } else { 0 };
 
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
@@ -236,7 +239,8 @@ impl Engine {
             default_budget: default_budget(&host.facts()),
             log,
             clients: Clients::default(),
-            stats: (0..loops).map(|_| Mutex::new(LoopStats::new(registry.rows().len()))).collect(),
+            stats: (0..loops).map(|index| Mutex::new(LoopStats::new(rows(index)))).collect(),
+            active_loops: 1.into(),
             registry,
             scripts: crate::state::scripts::ScriptEngine::new(loops),
             mailboxes,
@@ -563,6 +567,17 @@ impl Engine {
         &self.mailboxes
     }
 
+    /// Number of event loops that serve connections and maintain shards. They are the first ones.
+    #[inline]
+    pub fn active_loops(&self) -> usize {
+        self.active_loops.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Engine::active_loops`]. The caller wakes the loops whose state changes.
+    pub fn set_active_loops(&self, count: usize) {
+        self.active_loops.store(count, Ordering::Release);
+    }
+
     /// Sends a message to every loop.
     pub fn send_to_all(&self, message: impl Fn() -> Message) {
         for mailbox in &self.mailboxes {
@@ -579,6 +594,12 @@ impl Engine {
     pub fn wake(&self, event_loop: u16) {
         self.mailboxes[usize::from(event_loop)].send(Message::Wake);
     }
+}
+
+/// The most event loops for which a small cache can afford shards. Each shard has partly filled pages.
+fn loops_for_memory(maxmemory: usize) -> usize {
+    const BYTES_PER_LOOP: usize = 8 << 20;
+    if maxmemory == 0 { usize::MAX } else { (maxmemory / BYTES_PER_LOOP).max(2) }
 }
 
 /// A command may use all free memory, but only a quarter of a limited address space. The allocator

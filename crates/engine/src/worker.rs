@@ -344,7 +344,7 @@ impl Worker {
                 stats.record_rejection(&code, self.now.steady_ms);
             }
             if let Some(row) = row {
-                let command = &mut stats.commands[usize::from(row)];
+                let command = stats.command(row.into());
                 if rejected {
                     command.rejected += 1;
                 } else {

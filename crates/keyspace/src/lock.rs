@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use ochre_base::clock::Millis;
+use ochre_base::lock_waits::Spinning;
 use ochre_types::table::prefetch_for_write;
 use smallvec::SmallVec;
 
@@ -35,6 +36,8 @@ pub type ShardId = u16;
 /// Spin iterations on a shard lock before a command is queued. They take far longer than a small
 /// command holds a lock.
 const SPINS: usize = if cfg!(feature = "shuttle") { 1 } else { 2000 };
+/// Maximum spin iterations between two looks at a shard lock.
+const BACKOFF_MAX: usize = 32;
 
 /// A shard with its lock. The fields before the shard share the cache line of the lock's word.
 #[repr(C, align(128))]
@@ -83,12 +86,18 @@ impl Cell {
 
     #[cold]
     fn spin_for_lock(&self) -> Option<Guard<'_>> {
-        for _ in 0..SPINS {
+        let _spinning = Spinning::begin();
+        for round in 1..=SPINS {
+            sync::spin();
+            // Each look makes the holder fetch the cache line again, so the looks get rarer.
+            if !round.is_power_of_two() && !round.is_multiple_of(BACKOFF_MAX) {
+                continue;
+            }
+
             // If a ticket waits, another thread has spun in vain already.
             if self.is_awaited.load(Relaxed) {
                 break;
             }
-            sync::spin();
             // Unlike a try-lock, a load does not steal the cache line from the holder.
             if !is_taken(&self.shard)
                 && let Some(guard) = self.try_lock()
@@ -310,6 +319,7 @@ impl Shards {
     pub(crate) fn mark_shard_awaited(&self, id: ShardId) -> bool {
         let cell = self.cell(id);
         let spins = if cell.is_awaited.swap(true, SeqCst) { 1 } else { SPINS };
+        let _spinning = Spinning::begin();
         // The holder may have tested the mark before its release is visible here, so keep looking.
         for _ in 0..spins {
             sync::spin();

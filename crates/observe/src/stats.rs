@@ -74,7 +74,7 @@ const REFUSALS: [&str; 9] = [
 /// The statistics of one event loop.
 #[derive(Debug, Clone, Default)]
 pub struct LoopStats {
-    /// Statistics by command table index.
+    /// Statistics by command table index. The list may end after the last command that was used.
     pub commands: Vec<CommandStats>,
     /// Precise histograms by command table index. [`LoopStats::merge`] leaves them out.
     histograms: Vec<Option<Box<Histogram>>>,
@@ -132,9 +132,11 @@ pub struct LoopStats {
     pub query_limit_disconnections: u64,
     /// Number of clients disconnected for exceeding an output buffer limit.
     pub output_limit_disconnections: u64,
+    /// Number of connections that have migrated to another event loop.
+    pub migrations: u64,
     /// Number of event loop iterations.
     pub cycles: u64,
-    /// End of the last iteration, in steady milliseconds. Not merged.
+    /// End of the last iteration, in steady milliseconds; `i64::MAX` for a dormant loop. Not merged.
     pub turned_ms: i64,
     /// Time spent in event loop iterations, excluding sleep, in microseconds.
     pub cycle_us: u64,
@@ -174,10 +176,32 @@ impl LoopStats {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
 
+    /// The statistics of command `row`.
+    #[inline]
+    pub fn command(&mut self, row: usize) -> &mut CommandStats {
+        if row >= self.commands.len() {
+            self.commands.resize(row + 1, CommandStats::default());
+        }
+        &mut self.commands[row]
+    }
+
+    /// Moves the precise histograms of another event loop into these.
+    pub fn take_histograms_of(&mut self, other: &mut Self) {
+        let theirs = std::mem::take(&mut other.histograms);
+        self.histograms.resize(self.histograms.len().max(theirs.len()), None);
+
+        for (row, histogram) in theirs.into_iter().enumerate() {
+            let Some(histogram) = histogram else { continue };
+            let mut sum = Some(*histogram);
+            self.add_histogram(row, &mut sum);
+            self.histograms[row] = sum.map(Box::new);
+        }
+    }
+
     /// Counts one call of command `row`. With `is_precise`, its histogram gets the time too.
     #[inline]
     pub fn record(&mut self, row: usize, time_ns: u64, is_precise: bool) {
-        let command = &mut self.commands[row];
+        let command = self.command(row);
         command.calls += 1;
         command.time_ns += time_ns;
         command.buckets.get_or_insert_default()[bucket_of(time_ns)] += 1;
@@ -193,7 +217,7 @@ impl LoopStats {
 
     #[cold]
     fn begin_histogram(&mut self, row: usize, time_ns: u64) {
-        self.histograms.resize(self.commands.len(), None);
+        self.histograms.resize(self.histograms.len().max(self.commands.len()), None);
         // Bounds and precision are constants that the constructor accepts.
         if let Ok(mut histogram) = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 2) {
             histogram.saturating_record(time_ns);
@@ -270,6 +294,7 @@ impl LoopStats {
             (&mut self.evicted_clients, other.evicted_clients),
             (&mut self.query_limit_disconnections, other.query_limit_disconnections),
             (&mut self.output_limit_disconnections, other.output_limit_disconnections),
+            (&mut self.migrations, other.migrations),
             (&mut self.cycles, other.cycles),
             (&mut self.cycle_us, other.cycle_us),
             (&mut self.command_us, other.command_us),

@@ -79,6 +79,20 @@ impl Registry {
         }))
     }
 
+    /// Removes a socket, with its pending events.
+    pub fn deregister(&self, socket: &Socket) -> io::Result<()> {
+        match (&self.0, &socket.0) {
+            (Resource::System(registry), Resource::System(socket)) => {
+                registry.deregister(&mut SourceFd(&socket.as_raw_fd()))
+            }
+            (Resource::Simulated(simulation, poller), Resource::Simulated(_, socket)) => {
+                simulation.kernel().deregister(*poller, *socket);
+                Ok(())
+            }
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     /// Adds a socket. Its first event reports its present state.
     pub fn register(&self, socket: &Socket, token: Token) -> io::Result<()> {
         match (&self.0, &socket.0) {

@@ -154,7 +154,11 @@ impl Plan {
         let sentinels = if topology == Topology::Sentinel { 3 } else { 0 };
         let directives =
             CHOICES.iter().map(|(name, values)| format!("{name} {}", dice.pick(values)));
-        let directives = directives.collect();
+        let mut directives: Vec<String> = directives.collect();
+        // Simulated work uses no CPU, so the balancer would leave all connections on one loop.
+        let policy = if seed % 7 < 4 { "shuffle" } else { "always-active" };
+        directives.push(format!("io-threads-{policy} yes"));
+
         let mut plan = Self {
             topology,
             sync_replicas,

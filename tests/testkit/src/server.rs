@@ -229,6 +229,10 @@ impl Server {
                 // Setting the process title doubles Ochre's startup time.
                 command.args(["--set-proc-title", "no"]);
             }
+            if matches!(program, Program::Ochre) && options.contains(&"--io-threads") {
+                // A test that asks for several event loops must get them at its light load.
+                command.args(["--io-threads-always-active", "yes"]);
+            }
             let others = &options[usize::from(file.is_some())..];
             command.args(others.iter().map(|word| word.replace("{port}", &number)));
             let guard;

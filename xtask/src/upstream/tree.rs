@@ -147,6 +147,8 @@ impl<'p> Tree<'p> {
         server.args([
             "--io-threads",
             &loops.to_string(),
+            "--io-threads-always-active",
+            "yes",
             "--save",
             "",
             "--enable-debug-command",

@@ -327,8 +327,12 @@ settings! {
         pub protected_mode: bool = "protected-mode",
         /// Number of databases.
         pub databases: u32 = "databases",
-        /// Number of event loops.
+        /// Maximum number of event loops.
         pub io_threads: usize = "io-threads",
+        /// Whether all event loops are active, whatever the load is.
+        pub io_threads_always_active: bool = "io-threads-always-active",
+        /// Whether connections migrate at random, for tests.
+        pub io_threads_shuffle: bool = "io-threads-shuffle",
         /// Whether to always log the startup banner.
         pub always_show_logo: bool = "always-show-logo",
         /// Maximum length of a bulk string in a request, in bytes.

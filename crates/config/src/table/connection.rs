@@ -82,8 +82,8 @@ pub(super) const ROWS: &[Directive] = &[
         "io-threads",
         count(1, 256, "threads"),
         "1",
-        "Number of event loops, each on its own thread. The default is the number of cores, at \
-         most 8.",
+        "Maximum number of event loops, each on its own thread. The load decides how many are \
+         active. The default is the number of cores, at most 8.",
     )
     .immutable(),
     row(
@@ -98,10 +98,16 @@ pub(super) const ROWS: &[Directive] = &[
         "io-threads-always-active",
         Kind::Bool,
         "no",
-        "Keep the I/O threads active while they are idle.",
+        "Keep all event loops active, and spread the connections evenly over them.",
     )
-    .hidden()
-    .inert("every loop sleeps when it has nothing to do"),
+    .hidden(),
+    row(
+        "io-threads-shuffle",
+        Kind::Bool,
+        "no",
+        "For tests: move connections between event loops at random.",
+    )
+    .hidden(),
     row(
         "lookahead",
         count(1, INT_MAX, "commands"),

@@ -172,7 +172,7 @@ pub(super) const ROWS: &[Directive] = &[
         Kind::Text,
         "",
         "Seed of the hash function; random if empty. SCAN cursors are portable between servers \
-         with the same seed and `io-threads`.",
+         with the same seed, `io-threads` and initial `maxmemory`.",
     )
     .immutable(),
     row(

@@ -1,5 +1,6 @@
 //! Deletions that no client asks for: eviction and active expiry.
 
+pub mod dormant;
 pub mod eviction;
 pub mod expiry;
 pub mod field_expiry;

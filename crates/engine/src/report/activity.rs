@@ -124,6 +124,8 @@ pub(super) fn stats(server: &Observed, out: &mut Report) {
         DUMP_PAYLOAD_SANITIZATIONS: 0,
         SHARD_LOCK_WAITS_USEC: lock_waits::FOR_OTHERS.text(),
         SNAPSHOT_LOCK_WAITS_USEC: lock_waits::FOR_WALKER.text(),
+        ACTIVE_EVENT_LOOPS: engine.active_loops(),
+        CONNECTION_MIGRATIONS: stats.migrations,
         SLOW_COMMAND_HANDOVERS: engine.handovers.load(Ordering::Relaxed),
         PARALLEL_SCRIPT_RUNS: stats.parallel_scripts,
         EXCLUSIVE_SCRIPT_RUNS: stats.exclusive_scripts,

@@ -89,7 +89,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         LRU_CLOCK: (server.now.unix_ms / 1000) & 0xFF_FFFF,
         EXECUTABLE: facts.executable,
         CONFIG_FILE: file,
-        IO_THREADS_ACTIVE: server.engine.mailboxes.len() > 1,
+        IO_THREADS_ACTIVE: server.engine.active_loops() > 1,
     );
 
     if let Some(left_ms) = server.engine.shutdown.left_ms(server.now.steady_ms) {

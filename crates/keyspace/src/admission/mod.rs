@@ -36,6 +36,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use ochre_base::lock_waits::Spinning;
 use ochre_base::pool;
 use ochre_base::token::{self, Phase};
 
@@ -488,6 +489,7 @@ impl<'k> Runner<'k> {
     /// Spins until the `blocking` bits of the exclusive flag are clear. Returns false if that takes
     /// too long.
     fn spin_for_flag(&self, blocking: u64) -> bool {
+        let _spinning = Spinning::begin();
         for _ in 0..SPINS {
             match self.shards.admission.exclusive.0.load(SeqCst) {
                 flag if flag & blocking == 0 => return true,
@@ -562,6 +564,7 @@ impl Drop for Runner<'_> {
 
 /// Whether the run in `word` ends within a few milliseconds, without turning out to be slow.
 fn ends_soon(slot: &Slot, word: u64) -> bool {
+    let _spinning = Spinning::begin();
     for turn in 0..10 * SPINS + NAPS {
         match slot.word.load(SeqCst) {
             now if now >> RUN_SHIFT != word >> RUN_SHIFT => return true,

@@ -162,6 +162,8 @@ pub(super) const PLAIN: &[Metric<Field>] = &[
     metric(Field::EXCLUSIVE_SCRIPT_RUNS, "ochre_exclusive_script_runs_total"),
     metric(Field::HELD_UP_COMMANDS, "ochre_held_up_commands_total"),
     metric(Field::HELD_UP_USEC_SUM, "ochre_held_up_seconds_total").times(1e-6),
+    metric(Field::ACTIVE_EVENT_LOOPS, "ochre_active_loops"),
+    metric(Field::CONNECTION_MIGRATIONS, "ochre_connection_migrations_total"),
     metric(Field::SLOW_COMMAND_HANDOVERS, "ochre_handovers_total"),
     metric(Field::TLS_HANDSHAKE_FAILURES, "ochre_tls_handshake_failures_total"),
     metric(Field::BACKUP_ENABLED, "ochre_backup_enabled"),

@@ -205,6 +205,11 @@ impl Kernel {
         self.announce(id);
     }
 
+    pub(crate) fn deregister(&mut self, poller: PollerId, id: EndpointId) {
+        self.network.endpoints[id].watcher = None;
+        self.network.pollers[poller].changed.retain(|other| *other != id);
+    }
+
     /// Ends the present or next poll of a poller.
     pub(crate) fn interrupt(&mut self, poller: PollerId, token: Token) {
         self.network.pollers[poller].woken = Some(token);

@@ -1,5 +1,5 @@
-//! Accepting connections. Loop 0 accepts and passes each socket to the least loaded event loop,
-//! which admits or rejects it.
+//! Accepting connections. Loop 0 accepts. It keeps a socket while it has room, and otherwise passes
+//! it to another active loop. That loop admits or rejects it.
 //!
 //! Listeners are edge-triggered, so connections beyond one iteration's quota are accepted in the
 //! next. When file descriptors run out, accepting is retried after a delay, and connections wait in
@@ -25,12 +25,12 @@ use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
 use ochre_engine::state::mailbox::{Message, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
-use ochre_os::poll::Token;
 use ochre_os::sync::Mutex;
 use ochre_resp::Protocol;
 
 use super::hand_off::Returned;
-use super::{EventLoop, LoopWaker, Shared};
+use super::load::Policy;
+use super::{Balancer, EventLoop, LoopWaker, Shared};
 use crate::event_loop::connection::Connection;
 use crate::process::reason;
 use crate::sockets::guest::{Entrance, Guest};
@@ -69,17 +69,17 @@ struct Queue {
 pub(crate) struct LoopInbox {
     queue: Mutex<Queue>,
     waker: LoopWaker,
-    /// Owned plus queued connections: the acceptor's measure of load.
-    load: AtomicU32,
+    /// Owned plus queued connections.
+    connections: AtomicU32,
 }
 
 impl LoopInbox {
     pub(crate) fn new(waker: LoopWaker) -> Self {
-        Self { queue: Mutex::default(), waker, load: AtomicU32::new(0) }
+        Self { queue: Mutex::default(), waker, connections: AtomicU32::new(0) }
     }
 
     pub(super) fn hand_over(&self, arrival: Arrival) {
-        self.load.fetch_add(1, Ordering::Relaxed);
+        self.joined();
         self.queue.lock().arrivals.push(arrival);
         self.waker.wake();
     }
@@ -95,19 +95,14 @@ impl LoopInbox {
         *self.queue.lock() = Default::default();
     }
 
+    /// Increments the connection count.
+    pub(super) fn joined(&self) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Decrements the connection count.
     pub(super) fn left(&self) {
-        self.load.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl Shared {
-    /// Passes a connection to the event loop that has the fewest.
-    fn distribute(&self, arrival: Arrival) {
-        let least = self.inboxes.iter().min_by_key(|inbox| inbox.load.load(Ordering::Relaxed));
-        if let Some(inbox) = least {
-            inbox.hand_over(arrival);
-        }
+        self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -116,7 +111,7 @@ impl Entrance for Shared {
         let (near, far) = UnixStream::pair()?;
         far.set_nonblocking(true)?;
         let socket = Socket::Unix(ochre_os::net::Socket::from(far).into());
-        self.distribute(Arrival { socket, guest: Some(guest) });
+        self.inboxes[0].hand_over(Arrival { socket, guest: Some(guest) });
         Ok(near)
     }
 }
@@ -137,7 +132,7 @@ impl EventLoop {
         };
         for _ in 0..quota {
             match self.shared.listening.accept(token) {
-                Ok(Some(socket)) => self.shared.distribute(Arrival { socket, guest: None }),
+                Ok(Some(socket)) => self.place(Arrival { socket, guest: None }),
                 Ok(None) => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -151,6 +146,24 @@ impl EventLoop {
             }
         }
         self.io.unaccepted.push((token, self.worker.now.steady_ms));
+    }
+
+    /// Gives a new connection its first event loop.
+    fn place(&mut self, arrival: Arrival) {
+        let inboxes = &self.shared.inboxes;
+        let index = if Policy::of(&self.worker.runtime.settings) == Policy::Load {
+            self.shared.with_balancer(self.engine, Balancer::place)
+        } else {
+            let connections = |index: &usize| inboxes[*index].connections.load(Ordering::Relaxed);
+            (0..self.engine.active_loops()).min_by_key(connections).unwrap_or(0)
+        };
+
+        if index == usize::from(self.worker.index) {
+            inboxes[index].joined();
+            self.arrive(arrival);
+        } else {
+            inboxes[index].hand_over(arrival);
+        }
     }
 
     /// Resumes accepting on listeners that earlier iterations did not drain.
@@ -169,16 +182,21 @@ impl EventLoop {
             self.take_back(returned);
         }
         for arrival in arrivals {
-            if let Err(error) = self.admit(arrival) {
-                inbox.left();
-                crate::process::log::verbose(&format!(
-                    "Dropped a client connection during setup: {error}"
-                ));
-            }
+            self.arrive(arrival);
         }
     }
 
-    fn admit(&mut self, arrival: Arrival) -> io::Result<()> {
+    /// Adds a new connection to this loop, or rejects it.
+    fn arrive(&mut self, arrival: Arrival) {
+        let admitted = self.admit(arrival).inspect_err(|_| self.own_inbox().left());
+        if let Err(error) = admitted.and_then(|connection| self.insert(connection)) {
+            crate::process::log::verbose(&format!(
+                "Dropped a client connection during setup: {error}"
+            ));
+        }
+    }
+
+    fn admit(&self, arrival: Arrival) -> io::Result<Box<Connection>> {
         let Arrival { mut socket, guest } = arrival;
         let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
@@ -217,25 +235,13 @@ impl EventLoop {
             session.set_protocol(Protocol::Resp3);
         }
 
-        let index = self.io.connections.next_index();
-        if let Err(error) = socket.register(self.io.registry()?, Token(index)) {
-            self.engine.clients.remove(session.id());
-            return Err(error);
-        }
-
         let mut connection = Box::new(Connection::new(socket, session));
         if is_tls {
-            let until = self.worker.now.steady_ms + HANDSHAKE_MS;
-            connection.handshake_until = Some(until);
-            self.io.timers.insert((until, connection.session.id()));
-        }
-
-        self.io.connections.insert(connection);
-        self.count_memory(index);
-        if !is_tls {
+            connection.handshake_until = Some(self.worker.now.steady_ms + HANDSHAKE_MS);
+        } else {
             self.engine.stats(self.worker.index).connections += 1;
         }
-        Ok(())
+        Ok(connection)
     }
 
     /// Advances a pending TLS handshake. Returns true once commands can be read.
@@ -321,7 +327,7 @@ impl EventLoop {
         }
     }
 
-    fn reject(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {
+    fn reject(&self, socket: &mut Socket, line: &[u8]) -> io::Result<Box<Connection>> {
         // The send buffer is empty, so one line fits; errors are ignored. A TLS client cannot
         // receive anything before its handshake.
         if !socket.is_tls() {

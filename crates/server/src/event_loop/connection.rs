@@ -125,6 +125,13 @@ impl Connection {
         }
     }
 
+    /// Takes note that the connection is in none of its event loop's lists.
+    pub(crate) fn unlist(&mut self) {
+        self.dirty = false;
+        self.is_listed_as_paused = false;
+        self.is_listed_as_held = false;
+    }
+
     /// Reads early if the client sends one small command at a time. Returns the bytes read.
     pub(crate) fn read_ahead<'s>(&mut self, scratch: &'s mut [u8]) -> Option<&'s [u8]> {
         let session = &self.session;

@@ -75,6 +75,10 @@ impl Connections {
         self.by_client.get(&client).copied()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// The indices of all connections.
     pub(super) fn indices(&self) -> Vec<usize> {
         self.entries.iter().map(|(index, _)| index).collect()

@@ -366,6 +366,8 @@ impl EventLoop {
         std::mem::swap(&mut self.io, &mut self.parked);
         self.worker.index = index as u16;
         self.begin_iteration();
+        // This thread's earlier work is no load of the loop.
+        self.take_thread_times();
         self.engine.count_handover();
         true
     }
@@ -424,6 +426,7 @@ impl EventLoop {
         match self.run_parked(true, take_turn) {
             Ok(stays) => {
                 self.io.connections.take_back(index, connection);
+                self.count_request(index);
                 self.review(index, !stays);
             }
             Err(stays) => {
@@ -469,9 +472,7 @@ impl EventLoop {
         };
 
         // The event loop may have drained its lists while the connection was away.
-        connection.dirty = false;
-        connection.is_listed_as_paused = false;
-        connection.is_listed_as_held = false;
+        connection.unlist();
 
         let Connection { session, output, .. } = &mut *connection;
         for push in self.mailbox().take_pushes_of(session.id()) {

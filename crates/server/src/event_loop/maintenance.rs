@@ -1,4 +1,4 @@
-//! Active expiry and eviction, which each event loop runs for its share of the shards.
+//! Active expiry and eviction, which each active event loop runs for its share of the shards.
 //!
 //! An event loop checks for work `hz` times a second. Expiry runs in steps of [`STEP_NS`] and uses
 //! a bounded share of the loop's time. Sockets are polled between steps, so a client waits for at
@@ -34,7 +34,6 @@ const SHARE: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     owner: usize,
-    loops: usize,
     /// Start of the last step, in nanoseconds.
     last_ns: u64,
     /// Time of the last tick, in nanoseconds.
@@ -61,10 +60,9 @@ fn over_maxmemory(worker: &Worker) -> bool {
 }
 
 impl Maintenance {
-    pub(crate) fn new(owner: usize, loops: usize, defrag: &'static Mutex<Defragmenter>) -> Self {
+    pub(crate) fn new(owner: usize, defrag: &'static Mutex<Defragmenter>) -> Self {
         Self {
             owner,
-            loops,
             last_ns: 0,
             tick_ns: 0,
             credit_ns: 0,
@@ -221,7 +219,11 @@ impl Maintenance {
         began_ns: u64,
         step_ns: u64,
     ) {
-        let share = LoopShare { owner: self.owner, loops: self.loops };
+        let share = LoopShare { owner: self.owner, loops: engine.active_loops() };
+        if share.owner >= share.loops {
+            return;
+        }
+
         let out_of_time = || clock.ticks_ns() - began_ns >= step_ns;
         let mut done = Expired::default();
         if self.has_keys_left {

@@ -9,6 +9,7 @@
 //! - [`accept`]: new connections, from the listening sockets to the loop that owns them;
 //! - [`connection`]: one client's socket and buffers;
 //! - [`connections`]: where each connection is;
+//! - [`load`], [`balancer`], [`migration`]: which loops are active, and how connections move;
 //! - [`replicas`]: the stream to replicas;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
 //! - [`held`]: output that waits for a majority of the group;
@@ -19,13 +20,16 @@
 //! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
+mod balancer;
 mod connection;
 mod connections;
 pub(crate) mod defrag;
 mod hand_off;
 mod held;
 mod limits;
+mod load;
 mod maintenance;
+mod migration;
 mod periodic;
 mod read_ahead;
 mod replicas;
@@ -67,6 +71,7 @@ use crate::process::oom_score::OomScore;
 use crate::sockets::listening::{FIRST_TOKEN, Listening};
 
 pub(crate) use self::accept::LoopInbox;
+pub(crate) use self::balancer::Balancer;
 pub(crate) use self::hand_off::ThreadPool;
 pub(crate) use self::hand_off::ThreadResources;
 
@@ -79,6 +84,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const INSPECTION_MS: i64 = 1000;
 /// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
 const AWAY_MS: u64 = 100;
+/// Poll timeout of a dormant loop, which only waits for a message.
+const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Retry interval for flushing replies at shutdown.
 const DRAIN_STEP: Duration = Duration::from_millis(2);
 
@@ -97,6 +104,8 @@ pub(crate) struct Shared {
     pub(crate) oom_score: OomScore,
     /// One inbox per event loop.
     pub(crate) inboxes: Vec<LoopInbox>,
+    /// Decides which loops are active.
+    pub(crate) balancer: Mutex<Balancer>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
     /// Path of the Unix socket, reported as the address of its clients.
@@ -177,6 +186,9 @@ pub(crate) struct EventLoop {
     parked: Box<Io>,
     /// This thread's owner ID for the hand-off slot.
     owner: Owner,
+    /// This thread's CPU time at its last report to the balancer, in nanoseconds.
+    cpu_ns: u64,
+    /// The read buffer. It is empty from the time when the loop is dormant until its next read.
     scratch: Box<[u8]>,
     /// Reusable buffer for the arguments of a read-ahead command.
     args: Vec<ArgRange>,
@@ -215,6 +227,7 @@ struct Io {
     /// Clients held back by a pause.
     paused: VecDeque<u64>,
     memory: limits::MemoryWatch,
+    meter: load::Meter,
     /// Clients that are replicas.
     replicas: Vec<u64>,
     /// More data is ready to send to replicas.
@@ -260,11 +273,13 @@ impl EventLoop {
         poll: LoopPoll,
         worker: Box<Worker>,
     ) -> Self {
-        let maintenance =
-            Maintenance::new(usize::from(worker.index), shared.inboxes.len(), &shared.defrag);
+        let maintenance = Maintenance::new(usize::from(worker.index), &shared.defrag);
         let mut event_loop = Self::spare(engine, shared, worker);
         event_loop.io.maintenance = Some(Box::new(maintenance));
         event_loop.io.poll = Some(poll);
+        event_loop.follow_policy();
+        // An inactive loop becomes dormant in its first iteration.
+        engine.wake(event_loop.worker.index);
         event_loop
     }
 
@@ -282,6 +297,7 @@ impl EventLoop {
             io: Box::default(),
             parked: Box::default(),
             owner: 0,
+            cpu_ns: 0,
             scratch: vec![0; SCRATCH].into_boxed_slice(),
             args: Vec::new(),
             mail: Default::default(),
@@ -337,6 +353,7 @@ impl EventLoop {
         ];
 
         let began = self.shared.clock.ticks_ns();
+        self.io.meter.lap_ns = began;
         self.begin_iteration();
         self.note(events);
 
@@ -373,6 +390,10 @@ impl EventLoop {
 
     /// Serves the connections that are ready.
     fn handle(&mut self) {
+        if self.scratch.is_empty() && !self.io.ready.is_empty() {
+            self.scratch = vec![0; SCRATCH].into_boxed_slice();
+        }
+
         let mut examined = 0;
         // After a takeover this thread has an empty `Io`, which ends the loop.
         while !self.io.ready.is_empty() {
@@ -409,9 +430,12 @@ impl EventLoop {
         }
     }
 
-    fn take_messages(&mut self) {
+    /// Empties the mailbox: adopts connections, writes pushes, and queues messages.
+    fn take_mail(&mut self) {
         let (mut messages, mut pushes) = std::mem::take(&mut self.mail);
-        self.mailbox().take(&mut messages, &mut pushes, self.io.connections.away());
+        for migrant in self.mailbox().take(&mut messages, &mut pushes, self.io.connections.away()) {
+            self.adopt(migrant);
+        }
 
         // No command runs before all pushes are written.
         for (clients, push) in pushes.drain(..) {
@@ -429,6 +453,12 @@ impl EventLoop {
 
         self.io.messages.extend(messages.drain(..));
         self.mail = (messages, pushes);
+    }
+
+    fn take_messages(&mut self) {
+        if self.mailbox().has_mail() {
+            self.take_mail();
+        }
 
         while let Some(message) = self.io.messages.pop_front() {
             if self.gives_turn(&message) {
@@ -459,6 +489,8 @@ impl EventLoop {
             self.shared.listening.close();
         }
         let began = self.shared.clock.ticks_ns();
+        // A connection on its way here may have output too.
+        self.take_mail();
         // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
@@ -481,9 +513,13 @@ impl EventLoop {
         // Work may remain if the event loop changed threads mid-iteration.
         let is_left = !(ready.is_empty() && messages.is_empty() && dirty.is_empty());
         let has_more = is_left || !unread.is_empty() || !outdated.is_empty();
-        if has_more || self.io.feeding || self.io.gathering {
+        if has_more || self.io.feeding || self.io.gathering || self.io.meter.is_evacuating {
             return Duration::ZERO;
         }
+        if self.io.meter.is_dormant {
+            return DORMANT_TIMEOUT;
+        }
+
         let maintenance = self.io.maintenance.as_ref();
         let mut ms =
             maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.worker, &self.shared.clock));
@@ -503,6 +539,8 @@ impl EventLoop {
     fn readable(&mut self, index: usize) {
         if self.drive_handshake(index) {
             self.with_connection(index, Connection::on_readable);
+        } else {
+            self.count_request(index);
         }
     }
 
@@ -608,18 +646,14 @@ impl EventLoop {
     }
 
     fn close(&mut self, index: usize) {
-        let Some(mut connection) = self.io.connections.remove(index) else { return };
+        let Some(mut connection) = self.remove(index) else { return };
         connection.socket.close_notify();
-        self.io.memory.forget(connection.counted);
+
         let session = &mut connection.session;
-        if let Some(at) = connection.handshake_until.or_else(|| session.blocked()?.deadline) {
-            self.io.timers.remove(&(at, session.id()));
-        }
         if session.info.has_flag(FLAG_UNPROVEN) {
             self.engine.stats(self.worker.index).rejected_connections += 1;
         }
         delivery::disconnect(self.engine, session, self.worker.now.steady_ms / 1000);
-        self.own_inbox().left();
     }
 
     fn receive(&mut self, message: Message) {

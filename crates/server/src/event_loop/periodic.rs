@@ -33,18 +33,26 @@ impl EventLoop {
                 self.ping_replicas();
             }
         }
+
+        let now_ns = self.shared.clock.ticks_ns();
+        self.balance(began_ns, now_ns);
         self.watch_memory();
         self.count_traffic();
-        let elapsed_us = (self.shared.clock.ticks_ns() - began_ns) / 1000;
+
+        let elapsed_us = (now_ns - began_ns) / 1000;
         let mut stats = self.engine.stats(self.worker.index);
         stats.own_keys = self.worker.own_keys.count() as u64;
         stats.cycles += 1;
-        stats.turned_ms = now_ms;
+        stats.turned_ms = if self.io.meter.is_dormant { i64::MAX } else { now_ms };
         stats.cycle_us += elapsed_us;
     }
 
     /// Runs keyspace maintenance if it is due.
     pub(super) fn work_on_data(&mut self) {
+        if self.io.meter.is_dormant {
+            return;
+        }
+
         let engine = self.engine;
         let worker = &self.worker;
         let Some(maintenance) = &self.io.maintenance else { return };

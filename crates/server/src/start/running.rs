@@ -24,7 +24,7 @@ use ochre_os::sync::Mutex;
 
 use crate::cluster::driver::Driver;
 use crate::event_loop::defrag::Defragmenter;
-use crate::event_loop::{EventLoop, LoopInbox, LoopPoll, Shared, ThreadPool};
+use crate::event_loop::{Balancer, EventLoop, LoopInbox, LoopPoll, Shared, ThreadPool};
 use crate::link::group::GroupSwitch;
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, holds};
@@ -104,6 +104,7 @@ pub(crate) fn assemble(
         // Loop 0 accepts.
         listening: Listening::new(polls[0].registry().try_clone()?),
         pool: ThreadPool::new(inboxes.len()),
+        balancer: Mutex::new(Balancer::new(inboxes.len())),
         client_memory: (0..inboxes.len()).map(|_| AtomicI64::new(0)).collect(),
         inboxes,
         aof: Aof::default(),

@@ -116,6 +116,11 @@ pub(crate) fn with<R, E: From<ReplyError>>(
     result
 }
 
+/// Frees this thread's interpreter. The next script makes a new one.
+pub(crate) fn free() {
+    LOCAL.set(None);
+}
+
 /// The command table, as scripts see it.
 pub(crate) fn lookup(
     engine: &'static Engine,

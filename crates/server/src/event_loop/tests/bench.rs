@@ -129,7 +129,9 @@ impl Bench {
     /// Starts a server with `loops` event loops and no save points.
     pub(super) fn new(loops: usize) -> Self {
         let mut config = Config::new(&Environment { cores: loops, dir: ".".into() });
-        let options = format!("io-threads {loops}\nsave \"\"\nenable-debug-command yes\n");
+        let options = format!(
+            "io-threads {loops}\nio-threads-always-active yes\nsave \"\"\nenable-debug-command yes\n"
+        );
         parse::load(&mut config, options.as_bytes(), &Disk).unwrap();
         let settings = Settings::of(&config);
         let instance = Arc::new(Instance::default());

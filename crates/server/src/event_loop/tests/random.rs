@@ -1,4 +1,5 @@
-//! Random schedules: a seed chooses the commands, the next thread, its stops, and the takeovers.
+//! Random schedules: a seed chooses the commands, the next thread, its stops, the takeovers and the
+//! migrations.
 //!
 //! Each kind of client checks one guarantee in its replies. A failure prints its seed, and
 //! `OCHRE_SEED` repeats that run exactly. `OCHRE_SIM_SEEDS` sets the number of seeds.
@@ -77,6 +78,11 @@ struct Run {
     history: Vec<(usize, String)>,
 }
 
+/// Whether connections migrate in the run of a seed.
+fn shuffles(seed: u64) -> bool {
+    !seed.is_multiple_of(3)
+}
+
 fn number(value: &Value) -> i64 {
     value.bytes().map_or(0, |text| ochre_base::num::parse_i64(text).unwrap())
 }
@@ -121,6 +127,12 @@ impl Run {
             run.bench.connect(&format!("probe{index}"), index);
         }
         run.bench.settle();
+        if shuffles(seed) {
+            assert_eq!(
+                run.bench.pipeline("probe0", &["CONFIG SET io-threads-shuffle yes"]),
+                ["OK"]
+            );
+        }
         run
     }
 
@@ -308,6 +320,9 @@ fn run(seed: u64) -> Vec<(usize, String)> {
             run.step();
         }
         run.finish();
+
+        let has_migrated = run.bench.engine.counters().migrations > 0;
+        assert_eq!(has_migrated, shuffles(seed) && run.loops > 1);
         run.history
     });
     result.unwrap_or_else(|_| panic!("OCHRE_SEED={seed} repeats this failure"))

@@ -204,7 +204,8 @@ fn field_ttls_move_between_ochre_and_valkey() {
 /// Loop 0 deletes the stream, while each reader's own loop learns of the new owner.
 #[test]
 fn blocked_readers_of_a_group_are_sent_to_the_new_owner() {
-    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, "io-threads 4\n");
+    let cluster =
+        Cluster::start_with(&[&Program::Ochre; 2], 2, "io-threads 4\nio-threads-shuffle yes\n");
     cluster.0[0].ok("XGROUP CREATE {hello}x g $ MKSTREAM");
 
     for (from, to) in [(0, 1), (1, 0)].repeat(4) {

@@ -199,6 +199,9 @@ fn histories(loops: &str, mix: Mix) {
     for history in 0..2 * HISTORIES {
         // In every second history, commands detach their keys and event loops switch threads.
         server.client().line(&format!("DEBUG SLOW-COMMANDS {}", history % 2));
+        if history == HISTORIES / 2 {
+            assert_eq!(server.client().shown("CONFIG SET io-threads-shuffle yes"), "OK");
+        }
         server.client().line("FLUSHALL");
         let start = Instant::now();
         let barrier = Barrier::new(CLIENTS);
@@ -234,6 +237,9 @@ fn histories(loops: &str, mix: Mix) {
             Verdict::Undecided => println!("history {history} of {mix:?} could not be decided"),
         }
         if decided == HISTORIES {
+            if loops != "1" {
+                super::assert_several_loops_ran(&server);
+            }
             return;
         }
     }

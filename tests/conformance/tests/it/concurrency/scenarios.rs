@@ -7,7 +7,7 @@ fn run_all(program: &Program) {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/server/tests/scenarios");
     for file in std::fs::read_dir(directory).unwrap() {
         let script = std::fs::read_to_string(file.unwrap().path()).unwrap();
-        scenario::run(&script, || Process::new(Server::start(program, &[])));
+        scenario::run(&script, || Process::new(Server::start(program, &["--io-threads", "2"])));
     }
 }
 

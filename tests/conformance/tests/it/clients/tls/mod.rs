@@ -31,7 +31,14 @@ fn bulk(bytes: &[u8]) -> Vec<u8> {
 fn requests_work_with_both_tls_versions() {
     let setup = Setup::new("conversations");
     for (threads, protocol) in [("1", "TLSv1.3"), ("3", "TLSv1.2"), ("3", "")] {
-        let server = setup.server(&["--io-threads", threads, "--tls-protocols", protocol]);
+        let server = setup.server(&[
+            "--io-threads",
+            threads,
+            "--io-threads-shuffle",
+            "yes",
+            "--tls-protocols",
+            protocol,
+        ]);
         let own = setup.issue("client");
         thread::scope(|scope| {
             for index in 0..4 {

@@ -34,7 +34,9 @@ const MOMENT: Duration = Duration::from_millis(1);
 
 /// Starts a server with this many event loops. It replies BUSY only if `options` set a threshold.
 fn server(loops: &str, options: &[&str]) -> Server {
-    Server::ochre(&[&["--io-threads", loops], &NEVER_BUSY[..], options].concat())
+    let server = Server::ochre(&[&["--io-threads", loops], &NEVER_BUSY[..], options].concat());
+    assert_eq!(server.client().info("stats", "active_event_loops"), loops);
+    server
 }
 
 /// Opens connections that the server has accepted. Consecutive ones go to different event loops.

@@ -156,8 +156,9 @@ fn run_round(plan: &Plan) -> Vec<String> {
     let start = |dir: &TempDir, options: &[&str]| {
         // A slow machine must cause neither BUSY replies nor a timeout of the replica's link.
         let patient = ["--busy-reply-threshold", "3600000", "--repl-timeout", "3600"];
-        let threads = ["--io-threads", if is_ochre { &loops } else { "1" }];
-        dir.start(&[&patient, &threads[..], options].concat())
+        let shuffled = ["--io-threads", &loops, "--io-threads-shuffle", "yes"];
+        let threads = if is_ochre { &shuffled[..] } else { &[] };
+        dir.start(&[&patient[..], threads, options].concat())
     };
 
     let primary_dir = TempDir::new("stress");

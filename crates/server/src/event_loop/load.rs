@@ -1,0 +1,247 @@
+//! An event loop measures its load, and gives connections away as the [`balancer`] says.
+//!
+//! A loop that is no longer active gives all connections away. It is then *dormant*: it has no timer,
+//! no read buffer, no interpreter and no histograms. A message still wakes it. A connection that
+//! reaches it late moves on.
+//!
+//! Lock: the balancer's mutex comes before the mailboxes.
+
+use std::collections::BTreeMap;
+
+use ochre_base::lock_waits;
+use ochre_config::Settings;
+use ochre_engine::engine::Engine;
+
+use super::balancer::{self, Balancer, Sample, WINDOW_NS};
+use super::{EventLoop, Shared};
+
+/// Maximum connections that an inactive loop gives away in one iteration.
+const EVACUATED_MAX: usize = 256;
+/// With `io-threads-shuffle`, a connection migrates after one in so many iterations with a request.
+const SHUFFLE_ITERATIONS: u64 = 4;
+/// With `io-threads-shuffle`, the number of active loops changes at one in so many migrations.
+const SHUFFLE_MIGRATIONS: u64 = 16;
+
+/// What decides the loop of a connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Policy {
+    /// The balancer.
+    #[default]
+    Load,
+    /// All loops are active, and have equally many connections.
+    Even,
+    /// Chance, for tests.
+    Random,
+}
+
+impl Policy {
+    pub(super) fn of(settings: &Settings) -> Self {
+        if settings.io_threads_shuffle {
+            Self::Random
+        } else if settings.io_threads_always_active {
+            Self::Even
+        } else {
+            Self::Load
+        }
+    }
+}
+
+/// An event loop's measurements in the current window.
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    policy: Policy,
+    sample: Sample,
+    began_ns: u64,
+    /// The requests of the window: the connection's index, and its busy time in nanoseconds.
+    requests: Vec<(usize, u64)>,
+    /// The end of the last request, or else the start of the iteration.
+    pub(super) lap_ns: u64,
+    /// The loop's totals when the window began: commands, held-up ones, and their microseconds.
+    totals: [u64; 3],
+    pub(super) is_dormant: bool,
+    /// The loop is inactive, and has more connections to give away at once.
+    pub(super) is_evacuating: bool,
+}
+
+impl Shared {
+    /// Runs `change` on the balancer, and wakes the loops that it has activated or deactivated.
+    pub(super) fn with_balancer<R>(
+        &self,
+        engine: &Engine,
+        change: impl FnOnce(&mut Balancer) -> R,
+    ) -> R {
+        let mut balancer = self.balancer.lock();
+        let before = balancer.active();
+        let result = change(&mut balancer);
+
+        let after = balancer.active();
+        if after != before {
+            engine.set_active_loops(after);
+            (before.min(after)..before.max(after)).for_each(|index| engine.wake(index as u16));
+        }
+        result
+    }
+}
+
+impl EventLoop {
+    /// Charges the time since the last request to a connection.
+    #[inline]
+    pub(super) fn count_request(&mut self, index: usize) {
+        let now_ns = self.shared.clock.ticks_ns();
+        let meter = &mut self.io.meter;
+        meter.requests.push((index, now_ns.saturating_sub(meter.lap_ns)));
+        meter.lap_ns = now_ns;
+    }
+
+    /// Applies a change of the directives.
+    pub(super) fn follow_policy(&mut self) {
+        let policy = Policy::of(&self.worker.runtime.settings);
+        if policy == self.io.meter.policy || !self.may_migrate() {
+            return;
+        }
+
+        self.io.meter.policy = policy;
+        if policy != Policy::Load {
+            let loops = self.shared.inboxes.len();
+            self.shared.with_balancer(self.engine, |balancer| balancer.set_active(loops));
+            for (count, index) in self.io.connections.indices().into_iter().enumerate() {
+                self.migrate(index, (usize::from(self.worker.index) + count) % loops);
+            }
+        }
+    }
+
+    /// Measures an iteration that has lasted from `began_ns` to `now_ns`, and migrates connections.
+    pub(super) fn balance(&mut self, began_ns: u64, now_ns: u64) {
+        let Meter { sample, requests, .. } = &mut self.io.meter;
+        let served = &requests[sample.requests as usize..];
+        let count = served.len() as u64;
+        sample.has_queue |= served.iter().any(|(index, _)| *index != served[0].0);
+        sample.requests += count;
+        sample.wait_ns += count * now_ns.saturating_sub(began_ns);
+
+        self.follow_policy();
+        if now_ns >= self.io.meter.began_ns + WINDOW_NS {
+            self.end_window(now_ns);
+        }
+        if self.io.meter.policy == Policy::Random && count > 0 {
+            self.shuffle();
+        }
+
+        self.io.meter.is_dormant = false;
+        self.io.meter.is_evacuating = false;
+        let active = self.engine.active_loops();
+        if usize::from(self.worker.index) >= active {
+            self.evacuate(active);
+        }
+    }
+
+    fn end_window(&mut self, now_ns: u64) {
+        if self.io.meter.policy == Policy::Load && self.shared.inboxes.len() > 1 {
+            self.report(now_ns);
+        }
+
+        let meter = &mut self.io.meter;
+        meter.sample = Sample::default();
+        meter.requests.clear();
+        meter.began_ns = now_ns;
+    }
+
+    /// Reports the window to the balancer, and carries out its order.
+    fn report(&mut self, now_ns: u64) {
+        let sample = self.sample(now_ns);
+        let index = usize::from(self.worker.index);
+        let transfer = self.shared.with_balancer(self.engine, |balancer| {
+            // A loop with outdated directives must not undo what another has done for the new ones.
+            let is_current = self.worker.runtime_version == self.engine.runtime_version();
+            if is_current { balancer.report(index, &sample, now_ns) } else { None }
+        });
+        let Some(transfer) = transfer else { return };
+
+        let mut busy_ns = BTreeMap::new();
+        for (index, ns) in &self.io.meter.requests {
+            *busy_ns.entry(*index).or_default() += ns;
+        }
+        for index in balancer::choose(Vec::from_iter(busy_ns), transfer.share) {
+            self.migrate(index, transfer.to);
+        }
+    }
+
+    fn sample(&mut self, now_ns: u64) -> Sample {
+        let (cpu_ns, spin_ns) = self.take_thread_times();
+        let totals = {
+            let stats = self.engine.stats(self.worker.index);
+            [stats.total_commands, stats.held_up_commands, stats.held_up_us]
+        };
+
+        let meter = &mut self.io.meter;
+        let before = std::mem::replace(&mut meter.totals, totals);
+        // CONFIG RESETSTAT sets the totals back.
+        let [commands, held_up, held_up_us] =
+            std::array::from_fn(|at| totals[at].saturating_sub(before[at]));
+
+        let length_ns = now_ns - meter.began_ns;
+        let wait_ns = meter.sample.wait_ns + 1000 * held_up_us;
+        Sample {
+            length_ns,
+            cpu_ns: cpu_ns.min(length_ns),
+            spin_ns,
+            commands,
+            held_up,
+            wait_ns,
+            ..meter.sample
+        }
+    }
+
+    /// This thread's CPU time and its time of spinning since the last call, in nanoseconds.
+    pub(super) fn take_thread_times(&mut self) -> (u64, u64) {
+        let cpu_ns = ochre_os::time::thread_time().as_nanos() as u64;
+        let before_ns = std::mem::replace(&mut self.cpu_ns, cpu_ns);
+        (cpu_ns.saturating_sub(before_ns), lock_waits::take_spin_ns())
+    }
+
+    /// Now and then, migrates a random connection, and changes the number of active loops.
+    #[cold]
+    fn shuffle(&mut self) {
+        let rng = &mut self.worker.work.rng;
+        if rng.below(SHUFFLE_ITERATIONS) != 0 {
+            return;
+        }
+
+        if rng.below(SHUFFLE_MIGRATIONS) == 0 {
+            // Most of the time, several loops run.
+            let loops = self.shared.inboxes.len() as u64;
+            let active = (1 + rng.below(4 * loops)).min(loops) as usize;
+            self.shared.with_balancer(self.engine, |balancer| balancer.set_active(active));
+        }
+
+        let indices = self.io.connections.indices();
+        let to = rng.below(self.engine.active_loops() as u64) as usize;
+        if let Some(index) = indices.get(rng.below(indices.len().max(1) as u64) as usize) {
+            self.migrate(*index, to);
+        }
+    }
+
+    /// Gives the connections of this inactive loop to the `active` ones, and then frees its resources.
+    #[cold]
+    fn evacuate(&mut self, active: usize) {
+        let indices = self.io.connections.indices();
+        self.io.meter.is_evacuating = indices.len() > EVACUATED_MAX && self.may_migrate();
+        for index in indices.into_iter().take(EVACUATED_MAX) {
+            self.migrate(index, (index + usize::from(self.worker.index)) % active);
+        }
+
+        // Only this loop can expire the keys that its clients have written on a replica.
+        if self.io.connections.is_empty() && self.worker.own_keys.count() == 0 {
+            self.io.meter = Meter {
+                policy: self.io.meter.policy,
+                began_ns: self.io.meter.began_ns,
+                totals: self.io.meter.totals,
+                is_dormant: true,
+                ..Meter::default()
+            };
+            self.scratch = Box::default();
+            self.shared.pool.time.charge();
+            ochre_engine::maintenance::dormant::release(self.engine, self.worker.index);
+        }
+    }
+}
