@@ -22,7 +22,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ochre_base::memory::{Uncounted, occupied};
 use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
@@ -225,6 +226,8 @@ pub struct AofRead {
 
 #[derive(Debug)]
 struct Window {
+    /// See [`ReplicationLog::appended`].
+    appended: Arc<AtomicU64>,
     chunks: VecDeque<Vec<u8>>,
     /// The memory that the chunks occupy, in bytes.
     held: usize,
@@ -260,6 +263,7 @@ pub struct ReplicationLog {
     on: AtomicBool,
     /// Server-initiated deletions are logged as UNLINK: see [`ReplicationLog::deletion`].
     unlinks: AtomicBool,
+    appended: Arc<AtomicU64>,
     window: Mutex<Window>,
 }
 
@@ -275,10 +279,13 @@ pub enum ReadError {
 impl ReplicationLog {
     /// Creates a disabled log with a backlog of `limit` bytes (at least 16 KB).
     pub fn new(limit: usize) -> Self {
+        let appended = Arc::new(AtomicU64::new(1));
         Self {
+            appended: Arc::clone(&appended),
             on: AtomicBool::new(false),
             unlinks: AtomicBool::new(false),
             window: Mutex::new(Window {
+                appended,
                 chunks: VecDeque::new(),
                 held: 0,
                 start: 0,
@@ -543,6 +550,13 @@ impl ReplicationLog {
         lock(&self.window).end
     }
 
+    /// The log sequence number (LSN): 1, plus all bytes that this process has appended. Unlike an
+    /// offset it never goes back, and it is read without the lock.
+    #[inline]
+    pub fn appended(&self) -> u64 {
+        self.appended.load(Ordering::Acquire)
+    }
+
     /// Offset after the last record that has changed data; `None` if none has since the log began.
     pub fn last_write(&self) -> Option<u64> {
         lock(&self.window).last_write
@@ -691,6 +705,9 @@ impl Window {
 
     fn write(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
+        let appended = self.appended.load(Ordering::Relaxed) + bytes.len() as u64;
+        self.appended.store(appended, Ordering::Release);
+
         // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
         let size = self.chunk_size();
         if let Some(last) = self.chunks.back_mut()

@@ -8,6 +8,8 @@
 //!
 //! The gate has tested the lease after the request arrived. So a reached commit point stays good
 //! after the leader term, and a planned hand-over closes no connection.
+//!
+//! Output that waits for another event loop's fsync is held in the same queue ([`AofProgress`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -135,11 +137,33 @@ impl CommitPoint {
     }
 }
 
-/// A run of output that waits for its commit point.
+/// How much of the log is in the AOF. Both numbers are values of [`ReplicationLog::appended`].
+#[derive(Debug, Clone, Copy)]
+pub struct AofProgress {
+    /// The AOF must reach this number before the output that exists now may leave.
+    pub needed: u64,
+    /// The AOF has reached this number.
+    pub reached: u64,
+}
+
+impl AofProgress {
+    /// No existing output has to wait for the AOF.
+    pub const COMPLETE: Self = Self { needed: 0, reached: u64::MAX };
+
+    /// Whether new output has to wait.
+    #[inline]
+    pub fn is_pending(self) -> bool {
+        self.reached < self.needed
+    }
+}
+
+/// A run of output that waits for the AOF, for a commit point, or for both.
 #[derive(Debug)]
 struct Part {
     bytes: usize,
-    commit_point: CommitPoint,
+    /// See [`AofProgress::needed`].
+    aof_needed: u64,
+    commit_point: Option<CommitPoint>,
     since: BootTime,
 }
 
@@ -202,7 +226,10 @@ impl HeldOutput {
 
     /// Whether some output will never be released.
     pub(crate) fn is_lost(&self) -> bool {
-        self.parts.iter().any(|part| part.commit_point.outcome() == Outcome::Unknown)
+        self.parts
+            .iter()
+            .flat_map(|part| &part.commit_point)
+            .any(|it| it.outcome() == Outcome::Unknown)
     }
 
     /// Gives the new ones of the `pending` bytes a commit point, and releases the committed parts.
@@ -210,36 +237,54 @@ impl HeldOutput {
     pub fn release(
         &mut self,
         log: &ReplicationLog,
+        aof: AofProgress,
         pending: usize,
         now: BootTime,
         timeout_ms: Millis,
     ) -> Outcome {
         let bytes = pending.saturating_sub(self.free_bytes + self.part_bytes);
-        if let Some(leader_term) = self.mark.take() {
+        let commit_point = self.mark.take().map(|leader_term| {
             let mut commit_point = CommitPoint::new(leader_term, log);
             commit_point.offset = commit_point.offset.min(self.mark_offset);
-            self.parts.push_back(Part { bytes: 0, commit_point, since: now });
+            commit_point
+        });
+        if commit_point.is_some() || (bytes > 0 && aof.is_pending()) {
+            self.parts.push_back(Part {
+                bytes: 0,
+                aof_needed: aof.needed,
+                commit_point,
+                since: now,
+            });
         }
         if let Some(last) = self.parts.back_mut() {
             last.bytes += bytes;
             self.part_bytes += bytes;
         }
 
-        while let Some(part) = self.parts.front() {
-            let mut progress_at =
-                part.commit_point.leader_term.progress_at.load(SeqCst).max(part.since);
+        loop {
+            self.release_stored(aof);
+            let Some(part) = self.parts.front_mut() else { return Outcome::Committed };
+            let Some(commit_point) = &part.commit_point else { return Outcome::Waiting };
+
+            let mut progress_at = commit_point.leader_term.progress_at.load(SeqCst).max(part.since);
             plant!(IgnoreProgress, progress_at = part.since);
-            match part.commit_point.outcome() {
-                Outcome::Committed => {}
+            match commit_point.outcome() {
+                Outcome::Committed => part.commit_point = None,
                 Outcome::Waiting if now - progress_at < timeout_ms => return Outcome::Waiting,
                 Outcome::Waiting | Outcome::Unknown => return Outcome::Unknown,
             }
+        }
+    }
 
+    /// Releases the first parts, as far as they have only waited for what the AOF has now.
+    #[inline]
+    pub fn release_stored(&mut self, aof: AofProgress) {
+        let is_free =
+            |part: &mut Part| part.commit_point.is_none() && part.aof_needed <= aof.reached;
+        while let Some(part) = self.parts.pop_front_if(is_free) {
             self.free_bytes += part.bytes;
             self.part_bytes -= part.bytes;
-            self.parts.pop_front();
         }
-        Outcome::Committed
     }
 
     /// The number of bytes that may be sent now.

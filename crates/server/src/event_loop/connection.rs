@@ -357,7 +357,9 @@ impl Connection {
 
     /// Writes pending output until it is gone or the socket is full. This is the one place where
     /// output leaves the process, and where it is held back.
-    pub(crate) fn flush(&mut self, _: &FlushAttempted, traffic: &mut Traffic) -> Next {
+    pub(crate) fn flush(&mut self, flushed: &FlushAttempted, traffic: &mut Traffic) -> Next {
+        self.session.held.release_stored(flushed.progress());
+
         // An administrative command must not answer before it has taken effect everywhere (G5).
         if matches!(self.session.wait, Some(Wait::Barrier(_))) {
             return Next::Stay;
@@ -403,7 +405,7 @@ impl Connection {
 
         self.stuck = !self.socket.finish_write()?;
         if !self.output.is_empty() {
-            // The rest waits for a majority of the group.
+            // The rest waits for the disk, or for a majority of the group.
             return Ok(Next::Stay);
         }
         if self.stuck {

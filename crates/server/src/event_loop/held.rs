@@ -1,4 +1,5 @@
-//! Output that waits for a majority of the group ([`ochre_engine::state::leader_term`]).
+//! Output that waits for another loop's fsync, or for a majority of the group
+//! ([`ochre_engine::state::leader_term`]).
 //!
 //! Each iteration sets a commit point for the new output of the listed connections, and sends what
 //! has become committed. If the outcome of a command is unknown, its connection is closed: a client
@@ -14,6 +15,33 @@ use crate::persist::aof::FlushAttempted;
 use crate::process::log;
 
 impl EventLoop {
+    /// Flushes the AOF for the output of this iteration, or holds that output for another loop's fsync.
+    pub(super) fn commit_output(&mut self) -> FlushAttempted {
+        let aof = &self.shared.aof;
+        if !self.io.held.is_empty() && aof.is_on() {
+            // Output that the last fsync has covered must not wait for the next one.
+            self.release_output(&aof.flushed(self.engine, &self.worker.runtime.settings));
+        }
+
+        let io = &mut *self.io;
+        let has_output = !io.dirty.is_empty() || !io.held.is_empty();
+        let follower = has_output.then_some(self.worker.index);
+        let flushed = aof.flush_or_follow(self.engine, &self.worker.runtime.settings, follower);
+
+        if flushed.progress().is_pending() {
+            for index in &io.dirty {
+                let Some(connection) = io.connections.here(*index) else { continue };
+                if !std::mem::replace(&mut connection.is_listed_as_held, true) {
+                    io.held.push(*index);
+                }
+            }
+        }
+        if !io.held.is_empty() {
+            self.release_output(&flushed);
+        }
+        flushed
+    }
+
     /// Sends the held output that is committed now.
     pub(super) fn release_output(&mut self, flushed: &FlushAttempted) {
         // The wake-up request comes before the tests, so that no rise of the commit offset is missed.
@@ -31,8 +59,13 @@ impl EventLoop {
         let session = &mut connection.session;
         let timeout_ms = self.worker.runtime.settings.sync_timeout_ms;
         let before = session.held.sendable_bytes();
-        let outcome =
-            session.held.release(&self.engine.log, connection.output.pending(), now, timeout_ms);
+        let outcome = session.held.release(
+            &self.engine.log,
+            flushed.progress(),
+            connection.output.pending(),
+            now,
+            timeout_ms,
+        );
         connection.is_listed_as_held = outcome == Outcome::Waiting;
         if outcome == Outcome::Unknown {
             let addr = &session.info.addr;
@@ -54,6 +87,7 @@ impl EventLoop {
     pub(super) fn close_after_release(&mut self, index: usize) {
         if let Some(connection) = self.io.connections.here(index)
             && connection.is_listed_as_held
+            && connection.session.held.is_active()
             && !connection.stuck
         {
             // Nobody may pop an element for a client that has hung up.

@@ -12,7 +12,7 @@
 //! - [`load`], [`balancer`], [`migration`]: which loops are active, and how connections move;
 //! - [`replicas`]: the stream to replicas;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
-//! - [`held`]: output that waits for a majority of the group;
+//! - [`held`]: output that waits for the disk, or for a majority of the group;
 //! - [`waiting`]: clients that wait;
 //! - [`hand_off`]: takeover by another thread during a slow command;
 //! - [`periodic`]: statistics, maintenance and saves;
@@ -205,7 +205,7 @@ struct Io {
     connections: Connections,
     /// Connections with output to write.
     dirty: Vec<usize>,
-    /// Connections whose output waits for a majority of the group.
+    /// Connections whose output waits for the disk, or for a majority of the group.
     held: Vec<usize>,
     /// Connections whose sockets were not drained.
     unread: Vec<usize>,
@@ -633,12 +633,10 @@ impl EventLoop {
     }
 
     fn flush_all(&mut self) {
-        let mut dirty = std::mem::take(&mut self.io.dirty);
         // One write of the AOF covers the replies of all connections.
-        let flushed = self.flush_aof();
-        if !self.io.held.is_empty() {
-            self.release_output(&flushed);
-        }
+        let flushed = self.commit_output();
+
+        let mut dirty = std::mem::take(&mut self.io.dirty);
         for index in dirty.drain(..) {
             self.flush_output(index, &flushed);
         }

@@ -2,6 +2,7 @@
 //!
 //! - [`directory`]: the manifest and its files;
 //! - [`writer`]: appending to one file;
+//! - [`group_commit`]: which event loop writes and syncs;
 //! - [`start`], [`single`]: taking over the files of an earlier process;
 //! - [`load`]: checking and loading them, with its errors in [`error`];
 //! - [`replay`]: their commands, run on several threads ([`lanes`]);
@@ -15,8 +16,8 @@
 //! incremental file under one mutex. A reply is therefore never sent before its effects have
 //! reached the kernel. The log retains unwritten data (`Log::pin`).
 //!
-//! **Syncing.** `always`: the loop syncs before its replies go out; one fsync can cover several
-//! loops. `everysec`: a thread of its own syncs once a second. `no`: the kernel decides.
+//! **Syncing.** `always`: replies go out after an fsync, which one loop makes for all.
+//! `everysec`: a thread of its own syncs once a second. `no`: the kernel decides.
 //!
 //! **Failures** all pass [`State::fail`], and write commands then get MISCONF. A failed write is
 //! tried again in every iteration. **After a failed fsync, nothing is confirmed until a rewrite has
@@ -30,6 +31,7 @@ pub(super) mod command_base;
 pub(crate) mod directory;
 mod error;
 pub(crate) mod extract;
+mod group_commit;
 pub(crate) mod holds;
 mod lanes;
 pub(crate) mod load;
@@ -57,6 +59,8 @@ use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_os::thread;
 
 use self::directory::Directory;
+pub(crate) use self::group_commit::FlushAttempted;
+use self::group_commit::GroupCommit;
 use self::writer::{Failure, PIN, Writer};
 use crate::process::{instance, log, reason};
 
@@ -67,20 +71,12 @@ const DELAYED_MS: i64 = 2000;
 /// Minimum interval between log messages about the same failure, in seconds.
 const WARN_INTERVAL_S: i64 = 30;
 
-/// A token that shows an attempt to flush the log to the AOF, if it is on. Sending a connection's
-/// output requires a fresh token, so no reply overtakes that flush (G4).
-///
-/// The token implies durability only under `appendfsync always`, where a failure ends the process.
-/// Under the other policies nothing was synced, and the write may have failed. The gate then refuses
-/// later writes.
-#[derive(Debug)]
-pub(crate) struct FlushAttempted(());
-
 /// The multi-part append-only file and its writer state.
 #[derive(Debug, Default)]
 pub(crate) struct Aof {
     on: AtomicBool,
     state: Mutex<State>,
+    commit: GroupCommit,
 }
 
 /// The relation of the files in the AOF manifest to the data in memory.
@@ -231,30 +227,6 @@ impl Aof {
     /// Whether the AOF needs a rewrite before it holds all of the server's data.
     pub(crate) fn needs_rewrite(&self) -> bool {
         !self.is_on() || self.state().phase == Phase::Lost
-    }
-
-    /// Writes new log data, and fsyncs under `always`. All output that exists now may then be sent.
-    #[inline]
-    pub(crate) fn flush(&self, engine: &Engine, settings: &Settings) -> FlushAttempted {
-        if self.is_on() {
-            self.write(engine, settings);
-        }
-        FlushAttempted(())
-    }
-
-    fn write(&self, engine: &Engine, settings: &Settings) {
-        let mut state = self.state();
-        let result = if settings.append_sync == AppendSync::Always {
-            state.write_durably(engine, settings)
-        } else {
-            state.write(engine, settings)
-        };
-        if let Err(failure) = result {
-            state.fail(engine, settings, failure);
-            return;
-        }
-        drop(state);
-        replication::serve_waiting(engine);
     }
 
     /// Writes and syncs all effects so far, whatever `appendfsync` says. Other threads go on writing

@@ -43,7 +43,10 @@ impl Machine {
         let socket = self.dir.join("disk");
         let service = Service::start(disk.clone(), &socket).unwrap();
         let variable = format!("{SOCKET_VARIABLE}={}", socket.display());
-        let options = format!("{} {more} --port {} --set-proc-title no", self.options, self.port);
+        let options = format!(
+            "{} {more} --port {} --set-proc-title no --io-threads 4",
+            self.options, self.port
+        );
         let options = options.replace("{dir}", self.dir.path().to_str().unwrap());
         let options = Vec::from_iter(options.split_whitespace());
         let server = self.dir.start_behind(&["env", &variable], &Program::Ochre, &options);

@@ -38,6 +38,36 @@ fn appendfsync_always_keeps_every_write_since_the_first_startup() {
     trial.cut_everywhere();
 }
 
+/// While one loop syncs, the others hold their replies until an fsync covers their writes too.
+#[test]
+fn another_loops_fsync_releases_no_later_write() {
+    let machine = Machine::new(ALWAYS);
+    let disk = TestDisk::new(machine.empty_image());
+    let mut life = machine.start(&disk, "");
+    let mut clients = [(); 8].map(|()| life.server.client());
+    for client in &mut clients {
+        client.line("PING");
+    }
+
+    let stall = Stall::new(&disk, |call| call.operation == Operation::Sync);
+    life.client.send(&["SET", "first", "v"]);
+    stall.await_call();
+    for client in &mut clients {
+        client.send(&["INCR", "count"]);
+        let reply = client.reply_within(std::time::Duration::from_millis(20)).unwrap();
+        assert!(reply.is_none(), "a reply has left before its fsync");
+    }
+
+    drop(stall);
+    for client in &mut clients {
+        assert!(client.reply().error().is_none());
+    }
+
+    let after_cut = TestDisk::new(disk.image().after_total_loss());
+    drop(life);
+    assert_eq!(machine.start(&after_cut, "").client.shown("GET count"), "\"8\"");
+}
+
 #[test]
 fn everysec_keeps_what_waitaof_has_acknowledged() {
     let mut trial = Trial::new(EVERYSEC);
