@@ -13,11 +13,12 @@ use crate::shard::{DbIndex, Shard};
 
 /// Keys deleted per lock acquisition.
 const BATCH: usize = 16;
+/// Maximum shards without expired keys between two readings of the clock.
+const SKIPPED_MAX: usize = 32;
 
 /// The position of one event loop's active expiry cycle.
 #[derive(Debug, Default)]
 pub struct ExpireCycle {
-    shard: ShardId,
     db: DbIndex,
     segment: usize,
     /// Shards completed in the current round, which may span several runs.
@@ -68,15 +69,13 @@ impl ExpireCycle {
         let own_shards = (shards.count() + loops - 1 - owner) / loops;
 
         while self.visited < own_shards {
-            // A new cycle, or one that has passed the last shard, starts at the loop's first shard.
-            if usize::from(self.shard) % loops != owner || usize::from(self.shard) >= shards.count()
-            {
-                self.shard = owner as ShardId;
-            }
+            let shard = (owner + self.visited * loops) as ShardId;
 
+            let is_due = shards.may_have_expired(shard, now);
             // A busy shard is skipped; the next round visits it again.
-            while let Ok(mut locked) = expirer.runner().lock_shards(self.shard..self.shard + 1)
-                && self.find_due(locked.shard_mut(self.shard.into()), now, expirer)
+            while is_due
+                && let Ok(mut locked) = expirer.runner().lock_shards(shard..shard + 1)
+                && self.find_due(locked.shard_mut(shard.into()), now, expirer)
             {
                 expirer.delete(&mut locked, self.db, &self.due);
                 done.keys += self.due.len() as u64;
@@ -87,11 +86,10 @@ impl ExpireCycle {
                 }
             }
 
-            self.shard += loops as ShardId;
             self.visited += 1;
             self.db = 0;
             self.segment = 0;
-            if expirer.is_out_of_time() {
+            if (is_due || self.visited.is_multiple_of(SKIPPED_MAX)) && expirer.is_out_of_time() {
                 done.out_of_time = true;
                 return done;
             }
@@ -175,7 +173,7 @@ mod tests {
     /// would run the cycle continuously.
     #[test]
     fn an_expiry_round_ends_even_if_it_spans_several_runs() {
-        let (_, mut plain) = start(4, 1);
+        let (_, mut plain) = start(128, 1);
         let mut cycle = ExpireCycle::default();
         assert!(
             (0..5).any(|_| !cycle.run(LoopShare { owner: 0, loops: 1 }, 0, &mut plain).out_of_time)

@@ -59,6 +59,11 @@ impl FieldExpiries {
         self.by_name.remove(&name);
         Some(name)
     }
+
+    /// The earliest deadline, in Unix milliseconds.
+    pub(crate) fn earliest(&self) -> Option<u64> {
+        Some(self.by_time.first()?.0)
+    }
 }
 
 #[cfg(test)]

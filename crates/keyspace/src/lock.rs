@@ -50,7 +50,7 @@ struct Cell {
     id: ShardId,
     /// A queued command waits for the lock.
     is_awaited: AtomicBool,
-    /// The shard has its mark in the census. The lock protects this copy, which is cheaper to read.
+    /// The shard has its mark in the census, and no known deadline. The lock protects this flag.
     is_marked: std::sync::atomic::AtomicBool,
     shard: Mutex<Shard>,
 }
@@ -68,6 +68,7 @@ impl Cell {
     fn mark(&self) {
         self.is_marked.store(true, Relaxed);
         self.census.mark(self.id);
+        self.census.deadlines[usize::from(self.id)].store(0, Relaxed);
     }
 
     fn lock(&self) -> Guard<'_> {
@@ -313,6 +314,29 @@ impl Shards {
     #[inline]
     pub fn try_lock_one<R>(&self, id: ShardId, run: impl FnOnce(&mut Shard) -> R) -> Option<R> {
         self.cell(id).try_lock().map(|mut guard| run(&mut guard.shard))
+    }
+
+    /// Whether a key or hash field of a shard may have expired at `now_ms`, in Unix time. Touches the
+    /// shard only if it is due, or was locked since the last call.
+    #[inline]
+    pub fn may_have_expired(&self, id: ShardId, now_ms: Millis) -> bool {
+        let now_ms = now_ms.max(0) as u64;
+        self.census.deadlines[usize::from(id)].load(Relaxed) <= now_ms
+            && self.renew_deadline(id) <= now_ms
+    }
+
+    /// Finds and records a lower bound on a shard's deadlines. Returns 0 if the shard is busy.
+    fn renew_deadline(&self, id: ShardId) -> u64 {
+        let cell = self.cell(id);
+        let Some(shard) = try_lock(&cell.shard) else { return 0 };
+        // This guard changes nothing, so it sets no mark.
+        let guard = Guard { shard, cell: Released(cell) };
+
+        let deadlines = guard.shard.dbs().filter_map(|(_, db)| db.earliest_deadline());
+        let earliest = deadlines.min().unwrap_or(u64::MAX);
+        self.census.deadlines[usize::from(id)].store(earliest, Relaxed);
+        cell.is_marked.store(false, Relaxed);
+        earliest
     }
 
     /// Tells the holder of a shard to wake its queue. Returns false if the lock is free.

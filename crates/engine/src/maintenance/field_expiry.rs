@@ -35,6 +35,10 @@ pub fn run(
     for id in own_shards.skip(worker.field_round.visited) {
         let id = id as ShardId;
         worker.field_round.visited += 1;
+        if !engine.shards.may_have_expired(id, worker.now.unix_ms) {
+            continue;
+        }
+
         // A busy shard is skipped; the next round visits it again.
         let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { continue };
 

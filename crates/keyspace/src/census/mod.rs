@@ -7,7 +7,7 @@
 //!
 //! **Invariants**
 //! - The sum is that of the parts of all shards.
-//! - A shard without a mark is not locked, and agrees with its part.
+//! - A shard without a mark is not locked for a change, and agrees with its part.
 //! - A part changes, and a mark is removed, only under both the shard's lock and the sum's.
 //!
 //! Lock: the sum's mutex is a leaf.
@@ -35,6 +35,8 @@ const SAMPLING_ROUNDS: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Census {
     marks: Box<[AtomicU64]>,
+    /// For each shard, a lower bound on its deadlines in Unix milliseconds. A mark resets it to 0.
+    pub(crate) deadlines: Box<[std::sync::atomic::AtomicU64]>,
     sum: Mutex<Sum>,
 }
 
@@ -56,7 +58,11 @@ impl Sum {
 impl Census {
     pub(crate) fn new(shards: usize) -> Self {
         let words = shards.div_ceil(WORD.into());
-        Self { marks: (0..words).map(|_| AtomicU64::new(0)).collect(), sum: Mutex::default() }
+        Self {
+            marks: (0..words).map(|_| AtomicU64::new(0)).collect(),
+            deadlines: (0..shards).map(|_| 0.into()).collect(),
+            sum: Mutex::default(),
+        }
     }
 
     pub(crate) fn mark(&self, id: ShardId) {

@@ -43,6 +43,11 @@ impl Db {
         true
     }
 
+    /// A lower bound on the deadlines of keys and hash fields, in Unix milliseconds. O(segments).
+    pub(crate) fn earliest_deadline(&self) -> Option<u64> {
+        self.table.earliest_deadline().into_iter().chain(self.field_expiries.earliest()).min()
+    }
+
     /// Whether any hash has expiring fields.
     pub fn has_field_expiry(&self) -> bool {
         self.hashes_with_field_expiry() > 0

@@ -565,6 +565,11 @@ impl Table {
         rest.iter().position(|s| s.deadlines > 0 && s.earliest <= now).map(|at| from + at)
     }
 
+    /// A lower bound on all deadlines; `None` if there is none. O(segments).
+    pub fn earliest_deadline(&self) -> Option<u64> {
+        self.segments.iter().filter(|it| it.deadlines > 0).map(|it| it.earliest).min()
+    }
+
     /// Sets the lower bound of a segment's deadlines, after its owner has examined all of them.
     pub fn set_earliest(&mut self, index: usize, earliest: u64) {
         if let Some(segment) = self.segments.get_mut(index) {
