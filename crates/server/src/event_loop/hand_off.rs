@@ -49,16 +49,16 @@ use crate::process::loop_time::LoopTime;
 /// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
 /// The watchdog's polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(4);
-/// The watchdog's polling interval while a run is known to be slow.
+const POLL_INTERVAL: Duration = Duration::from_millis(8);
+/// The watchdog's polling interval after it has found a loop in a run.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// CPU nanoseconds since the first check that distinguish a slow command from a preempted thread.
 const WORK_NS: u64 = 500_000;
 /// Number of watchdog checks after which a command counts as slow even if it uses no CPU, as when
 /// blocked on a lock or the disk.
-const POLLS_MAX: u32 = 5;
+const POLLS_MAX: u32 = 8;
 /// Consecutive checks without client commands before the watchdog sleeps.
-const QUIET: u32 = 25;
+const QUIET: u32 = 3;
 /// Polling interval while DEBUG SLEEP suspends the server.
 const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -305,6 +305,7 @@ impl EventLoop {
         let pool = &self.shared.pool;
         let mut all = vec![Seen::default(); pool.loops.len()];
         let mut quiet = 0;
+        let mut looks_again = false;
 
         while !self.engine.is_stopping() {
             if quiet >= QUIET && pool.may_rest() {
@@ -313,8 +314,9 @@ impl EventLoop {
                 continue;
             }
 
-            let is_long = all.iter().any(|seen| seen.polls > 0);
-            thread::park_timeout(if is_long { SLOW_POLL_INTERVAL } else { POLL_INTERVAL });
+            let is_second_look = std::mem::take(&mut looks_again);
+            let is_urgent = is_second_look || all.iter().any(|seen| seen.polls > 0);
+            thread::park_timeout(if is_urgent { SLOW_POLL_INTERVAL } else { POLL_INTERVAL });
             quiet += 1;
 
             for (index, seen) in all.iter_mut().enumerate() {
@@ -329,6 +331,7 @@ impl EventLoop {
 
                 let may_be_slow = is_busy && (is_declared_long || now.runs == seen.runs);
                 if !may_be_slow {
+                    looks_again |= is_busy && !is_second_look;
                     *seen = now;
                     continue;
                 }
