@@ -179,6 +179,10 @@ fn parse(
     let mut args = Args::new();
     let mut end = 0;
     while commands.len() < most {
+        if end == input.len() && parser.is_idle() {
+            return (end, Rest::Incomplete(0));
+        }
+
         let first = ranges.len();
         if authenticated
             && parser.is_idle()

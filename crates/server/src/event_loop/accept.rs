@@ -168,6 +168,10 @@ impl EventLoop {
 
     /// Resumes accepting on listeners that earlier iterations did not drain.
     pub(super) fn accept_rest(&mut self) {
+        if self.io.unaccepted.is_empty() {
+            return;
+        }
+
         let now = self.worker.now.steady_ms;
         let due = self.io.unaccepted.iter().filter(|(_, at)| *at <= now).map(|(token, _)| *token);
         for token in due.collect::<Vec<_>>() {
@@ -176,8 +180,13 @@ impl EventLoop {
     }
 
     pub(super) fn drain_inbox(&mut self) {
-        let inbox = self.own_inbox();
-        let Queue { arrivals, returned } = std::mem::take(&mut *inbox.queue.lock());
+        let mut queue = self.own_inbox().queue.lock();
+        if queue.arrivals.is_empty() && queue.returned.is_empty() {
+            return;
+        }
+        let Queue { arrivals, returned } = std::mem::take(&mut *queue);
+        drop(queue);
+
         for returned in returned {
             self.take_back(returned);
         }

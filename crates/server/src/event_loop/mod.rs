@@ -377,15 +377,19 @@ impl EventLoop {
     /// Queues undrained connections and new readiness events.
     fn note(&mut self, events: &Events) {
         let Io { ready, unread, .. } = &mut *self.io;
-        let unread = unread.drain(..);
-        ready.extend(unread.map(|token| Ready { token, read: true, closed: false, write: false }));
-        let events = events.iter().filter(|event| event.token != WAKER);
-        ready.extend(events.map(|event| Ready {
-            token: event.token.0,
-            read: event.is_readable,
-            closed: event.is_read_closed,
-            write: event.is_writable,
-        }));
+        for &token in &*unread {
+            ready.push_back(Ready { token, read: true, closed: false, write: false });
+        }
+        unread.clear();
+
+        for event in events.iter().filter(|event| event.token != WAKER) {
+            ready.push_back(Ready {
+                token: event.token.0,
+                read: event.is_readable,
+                closed: event.is_read_closed,
+                write: event.is_writable,
+            });
+        }
     }
 
     /// Serves the connections that are ready.

@@ -96,7 +96,7 @@ impl EventLoop {
     pub(super) fn propagate(&mut self, quiet: bool, now_ns: u64) {
         self.io.gathering = !quiet && !self.io.feeding && self.may_gather(now_ns);
         if !self.io.gathering {
-            self.io.feeding = self.feed_replicas();
+            self.io.feeding = !self.io.replicas.is_empty() && self.feed_replicas();
             self.wake_feeders(now_ns);
         }
     }

@@ -194,17 +194,25 @@ impl Gate {
     }
 
     /// Finds the rules that can fire now for commands of this origin.
-    // With a constant origin, the compiler unrolls the loop into a few loads.
+    // With a constant origin, this compiles to a few loads.
     #[inline(always)]
     pub(crate) fn arm(cx: &Context<'_>, origin: Origins) -> Self {
         let mut gate = Self::default();
-        for (bit, rule) in RULES.iter().enumerate() {
-            match rule.is_armed {
-                _ if rule.origins & origin == 0 => {}
-                Some(is_armed) => gate.state_rules |= u64::from(is_armed(cx)) << bit,
-                None => gate.form_rules |= 1 << bit,
-            }
+        // The compiler would not unroll a loop of this length, and would call each condition by pointer.
+        macro_rules! arm_rules {
+            ($($bit:literal)*) => {
+                const { assert!([$($bit),*].len() == RULES.len(), "each rule needs its number here") };
+                $(match const { RULES[$bit].is_armed } {
+                    _ if RULES[$bit].origins & origin == 0 => {}
+                    Some(is_armed) => gate.state_rules |= u64::from(is_armed(cx)) << $bit,
+                    None => gate.form_rules |= 1 << $bit,
+                })*
+            };
         }
+        arm_rules!(
+            0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17
+            18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35
+        );
         gate
     }
 
