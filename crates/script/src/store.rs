@@ -80,6 +80,8 @@ pub struct Script {
 #[derive(Debug, Default)]
 pub struct Scripts {
     by_sha: HashMap<Sha, Arc<Script>>,
+    /// The scripts that EVAL has added, in that order.
+    evictable: Vec<Arc<Script>>,
     /// Total number of scripts evicted from the cache.
     pub evicted: u64,
 }
@@ -105,24 +107,26 @@ impl Scripts {
         let script = Arc::new(script);
         self.by_sha.insert(script.sha, Arc::clone(&script));
         if !script.loaded.load(Ordering::Relaxed) {
-            self.make_room(&script.sha);
+            self.make_room(&script);
+            self.evictable.push(Arc::clone(&script));
         }
         script
     }
 
-    fn make_room(&mut self, keep: &Sha) {
-        loop {
-            let evictable = || self.by_sha.values().filter(|s| !s.loaded.load(Ordering::Relaxed));
-            let bytes: usize = evictable().map(|script| script.source.len()).sum();
-            if evictable().count() <= EVAL_MAX && bytes <= EVAL_BYTES_MAX {
-                return;
-            }
-            let oldest = evictable()
-                .filter(|script| script.sha != *keep)
-                .min_by_key(|script| (script.used.load(Ordering::Relaxed), script.sha))
-                .map(|script| script.sha);
-            let Some(script) = oldest.and_then(|sha| self.by_sha.remove(&sha)) else { return };
+    fn make_room(&mut self, new: &Script) {
+        // SCRIPT LOAD may have claimed a script since EVAL added it.
+        self.evictable.retain(|script| !script.loaded.load(Ordering::Relaxed));
+        let mut bytes =
+            new.source.len() + self.evictable.iter().map(|it| it.source.len()).sum::<usize>();
+
+        while self.evictable.len() >= EVAL_MAX || bytes > EVAL_BYTES_MAX {
+            let times = self.evictable.iter().map(|script| script.used.load(Ordering::Relaxed));
+            let Some((oldest, _)) = times.enumerate().min_by_key(|(_, used)| *used) else { break };
+
+            let script = self.evictable.remove(oldest);
+            self.by_sha.remove(&script.sha);
             script.dropped.store(true, Ordering::Release);
+            bytes -= script.source.len();
             self.evicted += 1;
         }
     }
@@ -134,6 +138,7 @@ impl Scripts {
 
     /// Removes all cached scripts.
     pub fn clear(&mut self) {
+        self.evictable = Vec::new();
         for (_, script) in self.by_sha.drain() {
             script.dropped.store(true, Ordering::Release);
         }
