@@ -44,6 +44,13 @@ type Table = HashMap<Box<[u8]>, (Subscribers, Uncounted), BuildHasherDefault<Key
 /// Bytes of a name's place in the table, and of the first node of its subscribers.
 const ENTRY_BYTES: usize = 416;
 
+/// Whether the literal start of a pattern rules a channel out. That is cheaper to see than a match.
+#[inline]
+fn has_other_prefix(pattern: &[u8], channel: &[u8]) -> bool {
+    let literal = pattern.iter().take_while(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\'));
+    literal.zip(channel).any(|(wanted, byte)| wanted != byte)
+}
+
 /// Frees the spare capacity of a table that is mostly empty.
 fn shrink(table: &mut Table) {
     if table.len() < table.capacity() / 4 {
@@ -83,7 +90,10 @@ impl Publisher<'_> {
             visit(None, subscribers);
         }
         for (pattern, (subscribers, _)) in &self.0[Kind::Pattern as usize] {
-            if kind == Kind::Channel && glob::matches(pattern, channel, Case::Sensitive) {
+            if kind == Kind::Channel
+                && !has_other_prefix(pattern, channel)
+                && glob::matches(pattern, channel, Case::Sensitive)
+            {
                 visit(Some(pattern), subscribers);
             }
         }
