@@ -6,11 +6,12 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, Result};
 
+use crate::actions::survey::{Reach, survey};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::maintenance::prefixes;
-use crate::report::Buffers;
+use crate::report::{Buffers, recent_memory_facts};
 use crate::request::admit::{self, HandlerResult, Scope};
 use crate::state::registry::Row;
 
@@ -175,35 +176,21 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let startup = cx.engine.host.facts().startup_memory;
     let buffers = Buffers::of(cx.engine);
-    let mut facts = cx.engine.host.memory_facts();
+    let all_locks = cx.held.as_ref().filter(|locked| locked.holds_all());
+    let counts = survey(cx.engine, all_locks.map_or(Reach::Within(0), Reach::Held)).counts;
 
-    let mut dbs: Vec<(usize, usize)> = Vec::new();
-    cx.each_shard(|shard| {
-        for (index, db) in shard.dbs() {
-            let index = usize::from(index);
-            if index >= dbs.len() {
-                dbs.resize(index + 1, (0, 0));
-            }
-            dbs[index].0 += shard.view(index as u16).len_without(None);
-            dbs[index].1 += db.heap_bytes().0;
-            // Free space in the arenas counts as fragmentation, like free space in the slabs.
-            facts.allocated = facts.allocated.saturating_sub(db.free_bytes());
-        }
-    });
+    let mut facts = recent_memory_facts(cx.engine, cx.worker.now.steady_ms);
+    // Free space in the arenas counts as fragmentation, like free space in the slabs.
+    facts.allocated = facts.allocated.saturating_sub(counts.arena_free);
 
-    let keys: usize = dbs.iter().map(|db| db.0).sum();
-    let tables: usize = dbs.iter().map(|db| db.1).sum();
+    let keys = counts.keys() + counts.hidden();
+    let tables = counts.table_bytes;
     let used = ochre_base::memory::note_peak();
     let peak = ochre_base::memory::peak();
     let overhead = startup + tables + buffers.normal + buffers.replicas;
     let dataset = used.saturating_sub(overhead);
     let net = used.saturating_sub(startup).max(1);
-    let shown: Vec<(usize, usize)> = dbs
-        .iter()
-        .enumerate()
-        .filter(|(_, db)| db.0 > 0)
-        .map(|(index, db)| (index, db.1))
-        .collect();
+    let shown = counts.dbs.iter().map(|db| (db.index, db.table_bytes));
 
     let ratio = |a: usize, b: usize| a as f64 / b.max(1) as f64;
     let scripts = cx.engine.scripts.facts();

@@ -16,6 +16,7 @@ use ochre_keyspace::census::KeyCounts;
 use ochre_observe::report::Report;
 use ochre_observe::stats::LoopStats;
 
+pub(crate) use self::process::recent_memory_facts;
 pub(crate) use self::process::{Buffers, built_in_modules};
 use crate::engine::Engine;
 use crate::host::Facts;

@@ -114,17 +114,16 @@ fn human(bytes: usize) -> String {
 
 /// The figures of the allocator and the kernel. They cost more than all the rest of INFO, so they
 /// may be as old as in Redis.
-fn recent_memory_facts(server: &Observed) -> MemoryFacts {
+pub(crate) fn recent_memory_facts(engine: &Engine, now_ms: i64) -> MemoryFacts {
     const AGE_MAX_MS: i64 = 100;
-    let now_ms = server.now.steady_ms;
-    let known = *server.engine.memory_facts.lock();
+    let known = *engine.memory_facts.lock();
     if let Some((at_ms, facts)) = known
         && now_ms - at_ms < AGE_MAX_MS
     {
         return facts;
     }
-    let facts = server.engine.host.memory_facts();
-    *server.engine.memory_facts.lock() = Some((now_ms, facts));
+    let facts = engine.host.memory_facts();
+    *engine.memory_facts.lock() = Some((now_ms, facts));
     facts
 }
 
@@ -132,7 +131,7 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
     let used = server.used;
     let peak = ochre_base::memory::peak();
-    let mut process = recent_memory_facts(server);
+    let mut process = recent_memory_facts(server.engine, server.now.steady_ms);
     // Free space in the arenas counts as fragmentation, like free space in the slabs.
     process.allocated = process.allocated.saturating_sub(server.keys.arena_free);
 

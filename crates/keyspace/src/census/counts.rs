@@ -44,6 +44,8 @@ pub struct DbCounts {
     pub expires: usize,
     /// Number of hashes with field TTLs.
     pub volatile_hashes: usize,
+    /// Bytes of the hash tables.
+    pub table_bytes: usize,
     /// Sum of the sampled TTLs, in milliseconds.
     ttl_sum_ms: usize,
     ttl_samples: usize,
@@ -128,6 +130,7 @@ impl KeyCounts {
         counts.arena_free = shard.dbs().map(|(_, db)| db.free_bytes()).sum();
         for counted in &mut counts.dbs {
             let db = shard.db(counted.index);
+            counted.table_bytes = db.table().heap_bytes();
             counted.volatile_hashes = db.hashes_with_field_expiry();
             if (counted.expires == 0) != (counted.ttl_samples == 0) {
                 counted.sample_ttls(db, now_ms);
@@ -160,6 +163,7 @@ impl KeyCounts {
             }
             let sum = &mut self.dbs[at];
             apply(&mut sum.keys, part.keys);
+            apply(&mut sum.table_bytes, part.table_bytes);
             apply(&mut sum.hidden, part.hidden);
             apply(&mut sum.expires, part.expires);
             apply(&mut sum.volatile_hashes, part.volatile_hashes);
