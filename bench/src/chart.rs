@@ -1,4 +1,4 @@
-//! A bar chart of ratios as SVG, written by hand.
+//! Bar charts of ratios, and line charts, as SVG, written by hand.
 //!
 //! One bar a row from 0 to the ratio, a whisker from quartile to quartile, a tick for the floor or
 //! the target where there is one, and a line at 1 (the peer). Sizes are pixels.
@@ -84,6 +84,83 @@ pub(crate) fn svg(title: &str, better: &str, bars: &[Bar]) -> String {
         "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{TOP}\" y2=\"{bottom:.1}\" stroke=\"#999999\" stroke-dasharray=\"4 3\"/>\n</svg>",
         x(1.0)
     );
+    out
+}
+
+/// A line chart, with one line of points for each name in the legend.
+#[derive(Debug)]
+pub(crate) struct Panel {
+    pub(crate) title: String,
+    pub(crate) lines: Vec<Vec<(f64, f64)>>,
+}
+
+const PANEL: (f64, f64) = (420.0, 240.0);
+const MARGIN: f64 = 50.0;
+const COLOURS: [&str; 3] = ["#cc7722", "#b3261e", "#1f5f99"];
+
+/// Renders panels in two columns, with logarithmic axes. Two successive lines share a colour.
+pub(crate) fn lines_svg(legend: &[String], panels: &[Panel]) -> String {
+    let width = 2.0 * PANEL.0;
+    let height = TOP + PANEL.1 * panels.len().div_ceil(2) as f64;
+    let mut out = format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' \
+         font-family='sans-serif' font-size='12'>\n<rect width='100%' height='100%' fill='#ffffff'/>\n"
+    );
+
+    for (at, name) in legend.iter().enumerate() {
+        let x = MARGIN + 250.0 * (at / 2) as f64;
+        let y = 15 + 17 * (at % 2);
+        let _ = writeln!(
+            out,
+            "<path d='M{x} {y}h30' {}/><text x='{x}' dx='36' y='{y}' dy='4'>{}</text>",
+            stroke(at),
+            escaped(name)
+        );
+    }
+    for (at, panel) in panels.iter().enumerate() {
+        let x = PANEL.0 * (at % 2) as f64;
+        let y = TOP + PANEL.1 * (at / 2) as f64;
+        let _ = writeln!(out, "<g transform='translate({x} {y})'>\n{}</g>", panel_svg(panel));
+    }
+    out + "</svg>\n"
+}
+
+fn stroke(line: usize) -> String {
+    let colour = COLOURS[line / 2 % COLOURS.len()];
+    format!("fill='none' stroke='{colour}' stroke-width='2' stroke-dasharray='{}'", 4 * (line % 2))
+}
+
+fn panel_svg(panel: &Panel) -> String {
+    let range = |of: fn(&(f64, f64)) -> f64| {
+        let values = panel.lines.iter().flatten().map(of);
+        values.fold((f64::MAX, 0.0), |(low, high), it| (it.min(low), it.max(high)))
+    };
+    let xs = range(|point| point.0);
+    let ys = range(|point| point.1);
+    let at = |(low, high): (f64, f64), value: f64| (value / low).log(high / low);
+    let x = |value| MARGIN + at(xs, value) * (PANEL.0 - 2.0 * MARGIN);
+    let y = |value| PANEL.1 - MARGIN - at(ys, value) * (PANEL.1 - MARGIN - 30.0);
+
+    let mut out = format!("<text x='{MARGIN}' y='16'>{}</text>\n", escaped(&panel.title));
+    for step in [0.0, 0.25, 0.5, 0.75, 1.0] {
+        let [across, up] = [xs, ys].map(|(low, high)| low * (high / low).powf(step));
+        let _ = writeln!(
+            out,
+            "<path d='M{MARGIN} {0:.1}H{1:.1}' stroke='#dddddd'/>\
+             <text x='45' y='{0:.1}' dy='4' text-anchor='end'>{up:.1}</text>\
+             <text x='{2:.1}' y='{3:.1}' dy='18' text-anchor='middle'>{across:.0}/s</text>",
+            y(up),
+            x(xs.1),
+            x(across),
+            y(ys.0)
+        );
+    }
+
+    for (line, points) in panel.lines.iter().enumerate() {
+        let points =
+            Vec::from_iter(points.iter().map(|it| format!("{:.1},{:.1}", x(it.0), y(it.1))));
+        let _ = writeln!(out, "<polyline points='{}' {}/>", points.join(" "), stroke(line));
+    }
     out
 }
 

@@ -1,7 +1,7 @@
 //! Ochre and a peer side by side, on one machine, in one run.
 //!
 //! ```text
-//! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
+//! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [memory] [engine] [growth] [expiry]
 //!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
@@ -9,6 +9,7 @@
 //! * `families`: the same for streams, scripts, bitmaps, geo, sorting, publishing and GET under TLS
 //!   ([`tls`]);
 //! * `loops`: the default number of event loops beside one and sixteen, also for scripts, DBSIZE and INFO ([`loops`]);
+//! * `rates`: CPU time and latency at fixed request rates, from a light load to saturation ([`rates`]);
 //! * `memory`: bytes for each shape of data ([`memory`]);
 //! * `engine`: the engine without sockets, one thread against two ([`engine`]);
 //! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);
@@ -55,6 +56,7 @@ mod modules;
 mod options;
 mod persistence;
 mod prose;
+mod rates;
 mod replication;
 mod report;
 mod slow;
@@ -81,6 +83,7 @@ fn main() -> Result<()> {
             options::Part::Speed => speed::run(&options)?,
             options::Part::Families => speed::run_families(&options)?,
             options::Part::Loops => loops::run(&options)?,
+            options::Part::Rates => rates::run(&options)?,
             options::Part::Memory => memory::run(&options)?,
             options::Part::Engine => engine::run(&options)?,
             options::Part::Growth => growth::run(&options)?,

@@ -7,7 +7,7 @@ use ochre_testkit::server::{in_path, peer_binary};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
+const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [rates] [memory] [engine] [growth] [expiry] [eviction] \
     [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
@@ -16,6 +16,7 @@ pub(crate) enum Part {
     Speed,
     Families,
     Loops,
+    Rates,
     Memory,
     Engine,
     Growth,
@@ -34,10 +35,11 @@ pub(crate) enum Part {
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 18] = [
+const PARTS: [(&str, Part); 19] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
+    ("rates", Part::Rates),
     ("memory", Part::Memory),
     ("engine", Part::Engine),
     ("growth", Part::Growth),

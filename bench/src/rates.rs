@@ -1,0 +1,238 @@
+//! CPU time and latency at fixed request rates, from a light load to saturation.
+//!
+//! Requests are planned at even intervals, and each takes a free connection of a pool. Latency counts
+//! from the planned time, so a server that stalls pays for the requests that could not be sent.
+//! The generator polls without sleeping, and so takes one core.
+
+use std::collections::VecDeque;
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token};
+use ochre_resp::parse::ReplyParser;
+use ochre_resp::push_command;
+use ochre_testkit::{Program, Server};
+
+use crate::chart::{self, Panel};
+use crate::machine;
+use crate::options::Options;
+use crate::report::{self, Table};
+use crate::stats::{median, quantile};
+
+const WORKLOADS: [&str; 4] = ["cache", "queue", "limiter", "jobs"];
+/// The rates, as shares of the capacity of Redis on one thread.
+const SHARES: [f64; 6] = [0.05, 0.1, 0.25, 0.5, 0.75, 1.25];
+const CONNECTIONS: usize = 64;
+const KEYS: usize = 2000;
+/// Time after the last request at which a missing reply fails the run, in seconds.
+const TIMEOUT_S: f64 = 10.0;
+
+const LIMITER: &str = "local n = redis.call('INCR', KEYS[1]) \
+    if n == 1 then redis.call('EXPIRE', KEYS[1], 600) end return n";
+const JOB: &str = "local id = redis.call('INCR', KEYS[1]) \
+    redis.call('HSET', KEYS[1] .. id % 1000, 'data', ARGV[1]) return id";
+
+const NOTES: &str = "The load comes from the benchmark's own generator, on 64 connections without \
+    pipelines. It takes one core. Each cell has the medians of the CPU microseconds a request, and of \
+    the p99 latency in microseconds, counted from the planned time of sending. The last rate is beyond \
+    the capacity of Redis on one thread. If no server reaches it in the chart, the generator may be \
+    the limit.\n";
+
+/// The result of one run.
+#[derive(Debug, Clone, Copy)]
+struct Point {
+    /// Replies a second.
+    rate: f64,
+    cpu_us: f64,
+    p99_us: f64,
+}
+
+/// Runs the comparison.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    println!("\n## Fixed rates\n");
+    let (names, servers) = start_servers(options)?;
+    let columns = ["Workload", "Planned req/s"].into_iter().chain(names.iter().map(String::as_str));
+    let mut table = Table::new(&Vec::from_iter(columns));
+    let mut panels = Vec::new();
+
+    for workload in WORKLOADS.into_iter().filter(|name| options.wants(name)) {
+        let requests = prepare(&servers, workload);
+        let redis_on_one_thread = &servers[2];
+        let capacity =
+            measure(redis_on_one_thread, &requests, f64::INFINITY, options.seconds)?.rate;
+
+        let mut rows = Vec::new();
+        for rate in SHARES.map(|share| share * capacity) {
+            let points = take_turns(options, &servers, &requests, rate)?;
+            let mut cells = vec![workload.to_owned(), format!("{rate:.0}")];
+            cells.extend(points.iter().map(|it| format!("{:.1}; {:.0}", it.cpu_us, it.p99_us)));
+            table.row(&cells);
+            rows.push(points);
+        }
+
+        let panel = |title: &str, of: fn(&Point) -> f64| {
+            let line = |at: usize| rows.iter().map(|row| (row[at].rate, of(&row[at]))).collect();
+            Panel {
+                title: format!("{workload}: {title}"),
+                lines: (0..servers.len()).map(line).collect(),
+            }
+        };
+        panels.push(panel("CPU µs a request", |it| it.cpu_us));
+        panels.push(panel("p99 latency in µs", |it| it.p99_us));
+    }
+
+    let chart = chart::lines_svg(&names, &panels);
+    report::write(options, "rates", "Fixed rates", &table, NOTES, &chart)
+}
+
+/// Starts Ochre, Redis and Valkey, each with one I/O thread and with several.
+fn start_servers(options: &Options) -> Result<(Vec<String>, Vec<Server>)> {
+    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
+    let programs =
+        [("Ochre", &options.ochre), ("Redis 8.8", &Program::At(redis)), ("Valkey", &options.peer)];
+    let several = ochre_os::thread::cpus().clamp(2, 8).to_string();
+
+    let mut servers = Vec::new();
+    for (name, program) in programs {
+        for threads in ["1", &several] {
+            let server = Server::start(program, &["--io-threads", threads]);
+            servers.push((format!("{name}, io-threads {threads}"), server));
+        }
+    }
+    Ok(servers.into_iter().unzip())
+}
+
+/// Loads the keys and the script of a workload. Returns its encoded requests.
+fn prepare(servers: &[Server], workload: &str) -> Vec<Vec<u8>> {
+    let value = "v".repeat(500);
+    let script = if workload == "jobs" { JOB } else { LIMITER };
+    let mut sha = String::new();
+    for mut client in servers.iter().map(Server::client) {
+        let reply = client.cmd(&["SCRIPT", "LOAD", script]);
+        sha = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
+        for n in 0..KEYS {
+            client.cmd(&["SET", &format!("key:{n}"), &value]);
+        }
+    }
+
+    let request = |n: usize| {
+        let line = match workload {
+            "cache" if n.is_multiple_of(8) => format!("SET key:{n} {value} EX 600"),
+            "cache" => format!("GET key:{n}"),
+            "queue" if n.is_multiple_of(2) => "BRPOP queue 0".to_owned(),
+            "queue" => format!("LPUSH queue {value}"),
+            "limiter" => format!("EVALSHA {sha} 1 rate:{n}"),
+            _ => format!("EVALSHA {sha} 1 job {value}"),
+        };
+        let mut bytes = Vec::new();
+        push_command(&mut bytes, &Vec::from_iter(line.split(' ')));
+        bytes
+    };
+    (0..KEYS).map(request).collect()
+}
+
+/// Measures all servers in turn at one rate, and returns the medians of each.
+fn take_turns(
+    options: &Options,
+    servers: &[Server],
+    requests: &[Vec<u8>],
+    rate: f64,
+) -> Result<Vec<Point>> {
+    let mut runs = vec![Vec::new(); servers.len()];
+    for round in 0..options.pairs {
+        for at in (0..servers.len()).map(|at| (at + round) % servers.len()) {
+            runs[at].push(measure(&servers[at], requests, rate, options.seconds)?);
+        }
+    }
+
+    let medians = |runs: &Vec<Point>| {
+        let middle = |of: fn(&Point) -> f64| median(&Vec::from_iter(runs.iter().map(of)));
+        Point {
+            rate: middle(|it| it.rate),
+            cpu_us: middle(|it| it.cpu_us),
+            p99_us: middle(|it| it.p99_us),
+        }
+    };
+    Ok(runs.iter().map(medians).collect())
+}
+
+/// A connection of the pool.
+struct Connection {
+    stream: TcpStream,
+    input: Vec<u8>,
+    /// The planned time of its request, in seconds since the start of the run.
+    planned_s: f64,
+}
+
+impl Connection {
+    fn open(server: &Server, poll: &Poll, index: usize) -> Result<Self> {
+        let mut stream = std::net::TcpStream::connect(("127.0.0.1", server.port()))?;
+        stream.set_nodelay(true)?;
+        // The server's work for a new connection is not to be measured.
+        stream.write_all(b"PING\r\n")?;
+        stream.read_exact(&mut [0; "+PONG\r\n".len()])?;
+
+        stream.set_nonblocking(true)?;
+        let mut stream = TcpStream::from_std(stream);
+        poll.registry().register(&mut stream, Token(index), Interest::READABLE)?;
+        Ok(Self { stream, input: Vec::new(), planned_s: 0.0 })
+    }
+
+    /// Reads once, and returns whether the reply is complete. Each reply fits the buffer.
+    fn receive(&mut self) -> Result<bool> {
+        let mut buffer = [0; 1024];
+        let count = match self.stream.read(&mut buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Ok(false),
+            other => other?,
+        };
+        self.input.extend_from_slice(&buffer[..count]);
+
+        let (_, reply) = ReplyParser::new(Default::default()).next(&self.input)?;
+        let Some(reply) = reply else { return Ok(false) };
+        ensure!(reply.error().is_none(), "the server has replied {reply:?}");
+        self.input.clear();
+        Ok(true)
+    }
+}
+
+/// Sends `rate` requests a second for `seconds`, and waits for their replies.
+fn measure(server: &Server, requests: &[Vec<u8>], rate: f64, seconds: f64) -> Result<Point> {
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(CONNECTIONS);
+    let pool = (0..CONNECTIONS).map(|index| Connection::open(server, &poll, index));
+    let mut pool = pool.collect::<Result<Vec<_>>>()?;
+    let mut free = VecDeque::from_iter(0..CONNECTIONS);
+
+    let mut latencies_us = Vec::new();
+    let mut sent = 0;
+    let cpu_before_ns = machine::cpu_ns(server.pid())?;
+    let began = Instant::now();
+    let now_s = || began.elapsed().as_secs_f64();
+
+    while now_s() < seconds || latencies_us.len() < sent {
+        ensure!(now_s() < seconds + TIMEOUT_S, "{} does not reply", server.name());
+
+        // Requests go out in pairs, so that each BRPOP gets its LPUSH.
+        while sent as f64 / rate <= now_s()
+            && (now_s() < seconds || sent % 2 == 1)
+            && let Some(index) = free.pop_front()
+        {
+            pool[index].planned_s = sent as f64 / rate;
+            pool[index].stream.write_all(&requests[sent % requests.len()])?;
+            sent += 1;
+        }
+
+        poll.poll(&mut events, Some(Duration::ZERO))?;
+        for Token(index) in events.iter().map(mio::event::Event::token) {
+            if pool[index].receive()? {
+                latencies_us.push(1e6 * (now_s() - pool[index].planned_s));
+                free.push_back(index);
+            }
+        }
+    }
+
+    let cpu_us = (machine::cpu_ns(server.pid())? - cpu_before_ns) as f64 / 1000.0 / sent as f64;
+    Ok(Point { rate: sent as f64 / now_s(), cpu_us, p99_us: quantile(&latencies_us, 0.99) })
+}
