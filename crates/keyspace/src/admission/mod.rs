@@ -564,13 +564,16 @@ impl Drop for Runner<'_> {
 
 /// Whether the run in `word` ends within a few milliseconds, without turning out to be slow.
 fn ends_soon(slot: &Slot, word: u64) -> bool {
-    let _spinning = Spinning::begin();
+    let mut spinning = Some(Spinning::begin());
     for turn in 0..10 * SPINS + NAPS {
         match slot.word.load(SeqCst) {
             now if now >> RUN_SHIFT != word >> RUN_SHIFT => return true,
             now if now & SLOW != 0 => return false,
             _ if turn < 10 * SPINS => sync::spin(),
-            _ => sync::nap(),
+            _ => {
+                drop(spinning.take());
+                sync::nap();
+            }
         }
     }
     false

@@ -56,6 +56,8 @@ pub(super) struct Sample {
     pub(super) wait_ns: u64,
     /// A ready request has waited for that of another connection.
     pub(super) has_queue: bool,
+    /// The share of the load that cannot move: that of the busiest connection.
+    pub(super) fixed_share: f64,
 }
 
 fn ratio(part: u64, whole: u64) -> f64 {
@@ -65,6 +67,11 @@ fn ratio(part: u64, whole: u64) -> f64 {
 impl Sample {
     fn load(&self) -> f64 {
         ratio(self.cpu_ns.saturating_sub(self.spin_ns), self.length_ns)
+    }
+
+    /// Whether the loop should give connections away.
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.has_queue && self.load() > HIGH
     }
 
     fn is_contended(&self) -> bool {
@@ -115,6 +122,8 @@ struct ActiveLoop {
     received_ns: u64,
     /// The service of the whole server before a split activated this loop.
     before: Option<Service>,
+    /// The time of that split.
+    activated_ns: u64,
 }
 
 /// The state behind the three rules.
@@ -184,7 +193,7 @@ impl Balancer {
         own.load = sample.load();
         own.throughput = sample.service().throughput;
 
-        if own.load > HIGH && sample.has_queue { self.split(index, sample, now_ns) } else { None }
+        if sample.is_overloaded() { self.split(index, sample, now_ns) } else { None }
     }
 
     fn idlest(&self) -> usize {
@@ -195,21 +204,23 @@ impl Balancer {
     fn split(&mut self, from: usize, sample: &Sample, now_ns: u64) -> Option<Transfer> {
         let load = self.loops[from].load;
         let mut to = self.idlest();
-        let has_room = load.midpoint(self.loops[to].load) <= HIGH;
+        let amount =
+            |their_load: f64| ((load - their_load) / 2.0).min(load * (1.0 - sample.fixed_share));
+        let has_room = self.loops[to].load + amount(self.loops[to].load) <= HIGH;
         if !has_room && self.may_activate(sample, now_ns) {
             to = self.active();
             self.activate(sample, now_ns);
         }
 
-        let difference = load - self.loops[to].load;
-        if difference < IMBALANCE {
+        if load - self.loops[to].load < IMBALANCE {
             return None;
         }
 
-        self.loops[from].load -= difference / 2.0;
-        self.loops[to].load += difference / 2.0;
+        let moved = amount(self.loops[to].load);
+        self.loops[from].load -= moved;
+        self.loops[to].load += moved;
         self.loops[to].received_ns = now_ns;
-        Some(Transfer { to, share: difference / 2.0 / load })
+        Some(Transfer { to, share: moved / load })
     }
 
     fn may_activate(&self, sample: &Sample, now_ns: u64) -> bool {
@@ -223,7 +234,7 @@ impl Balancer {
         let measured: f64 = self.loops.iter().map(|it| it.throughput).sum();
         let throughput = measured / ratio(sample.cpu_ns, sample.length_ns).min(1.0);
         let before = Some(Service { throughput, ..sample.service() });
-        self.loops.push(ActiveLoop { before, ..ActiveLoop::default() });
+        self.loops.push(ActiveLoop { before, activated_ns: now_ns, ..ActiveLoop::default() });
 
         self.period = Sample::default();
         self.period_began_ns = now_ns;
@@ -242,11 +253,21 @@ impl Balancer {
         self.history.truncate(PERIODS);
 
         if self.is_split_useless(&period) {
-            self.loops.pop();
-            self.next_split_ns = now_ns + self.delay_ns;
-            self.delay_ns = (2 * self.delay_ns).min(DELAY_MAX_NS);
+            self.undo(now_ns);
         } else if self.history.len() == PERIODS {
             self.merge(period.load());
+        }
+    }
+
+    fn undo(&mut self, now_ns: u64) {
+        let Some(last) = self.loops.pop() else { return };
+
+        if now_ns > last.activated_ns + PERIODS as u64 * PERIOD_NS {
+            // The old figures may be of other commands. A new split measures again.
+            self.next_split_ns = now_ns;
+        } else {
+            self.next_split_ns = now_ns + self.delay_ns;
+            self.delay_ns = (2 * self.delay_ns).min(DELAY_MAX_NS);
         }
     }
 
@@ -342,6 +363,7 @@ mod tests {
                     held_up: 0,
                     wait_ns: 50_000 * requests,
                     has_queue: true,
+                    fixed_share: 0.0,
                 };
 
                 if let Some(transfer) = self.balancer.report(index, &sample, self.now_ns) {
@@ -398,6 +420,20 @@ mod tests {
         for sample in [busy, Sample { has_queue: true, spin_ns: WINDOW_NS / 2, ..busy }] {
             assert_eq!(Balancer::new(8).report(0, &sample, WINDOW_NS), None);
         }
+    }
+
+    #[test]
+    fn one_busy_connection_beside_quiet_ones_takes_two_loops() {
+        let mut balancer = Balancer::new(8);
+        let busy = Sample { length_ns: WINDOW_NS, cpu_ns: WINDOW_NS, ..Sample::default() };
+        for window in 1..=20 {
+            balancer.report(
+                0,
+                &Sample { has_queue: true, fixed_share: 0.99, ..busy },
+                window * WINDOW_NS,
+            );
+        }
+        assert_eq!((balancer.active(), balancer.place()), (2, 1));
     }
 
     #[test]

@@ -369,8 +369,10 @@ impl EventLoop {
         std::mem::swap(&mut self.io, &mut self.parked);
         self.worker.index = index as u16;
         self.begin_iteration();
-        // This thread's earlier work is no load of the loop.
-        self.take_thread_times();
+        // The unfinished iteration may have used up a wake-up for held output.
+        self.engine.wake(self.worker.index);
+
+        self.count_takeover();
         self.engine.count_handover();
         true
     }

@@ -6,8 +6,6 @@
 //!
 //! Lock: the balancer's mutex comes before the mailboxes.
 
-use std::collections::BTreeMap;
-
 use ochre_base::lock_waits;
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
@@ -63,6 +61,15 @@ pub(super) struct Meter {
     pub(super) is_evacuating: bool,
 }
 
+impl Meter {
+    /// The connections that were served in this window, each with its busy time in nanoseconds.
+    fn busy_connections(&mut self) -> Vec<(usize, u64)> {
+        self.requests.sort_unstable_by_key(|(index, _)| *index);
+        let by_connection = self.requests.chunk_by(|a, b| a.0 == b.0);
+        by_connection.map(|all| (all[0].0, all.iter().map(|(_, ns)| ns).sum())).collect()
+    }
+}
+
 impl Shared {
     /// Runs `change` on the balancer, and wakes the loops that it has activated or deactivated.
     pub(super) fn with_balancer<R>(
@@ -91,6 +98,19 @@ impl EventLoop {
         let meter = &mut self.io.meter;
         meter.requests.push((index, now_ns.saturating_sub(meter.lap_ns)));
         meter.lap_ns = now_ns;
+    }
+
+    /// Counts the time for which a slow command has occupied the loop that this thread takes over.
+    pub(super) fn count_takeover(&mut self) {
+        // This thread's earlier work is no load of the loop.
+        self.take_thread_times();
+
+        let began_ns = self.io.meter.lap_ns;
+        let connections = &self.io.connections;
+        if let Some(index) = connections.away().last().and_then(|it| connections.index_of(*it)) {
+            self.count_request(index);
+            self.io.meter.sample.cpu_ns += self.io.meter.lap_ns.saturating_sub(began_ns);
+        }
     }
 
     /// Applies a change of the directives.
@@ -148,7 +168,18 @@ impl EventLoop {
 
     /// Reports the window to the balancer, and carries out its order.
     fn report(&mut self, now_ns: u64) {
-        let sample = self.sample(now_ns);
+        let mut sample = self.sample(now_ns);
+        let busy_ns =
+            if sample.is_overloaded() { self.io.meter.busy_connections() } else { Vec::new() };
+        let times = busy_ns.iter().map(|(_, ns)| *ns as f64);
+        sample.fixed_share = times.clone().fold(0.0, f64::max) / times.sum::<f64>().max(1.0);
+
+        // Expiry gets only a part of a loop's time. So a backlog needs more loops, however idle they look.
+        if self.io.maintenance.as_ref().is_some_and(|it| it.is_behind) {
+            sample =
+                Sample { cpu_ns: sample.length_ns, has_queue: true, fixed_share: 0.0, ..sample };
+        }
+
         let index = usize::from(self.worker.index);
         let transfer = self.shared.with_balancer(self.engine, |balancer| {
             // A loop with outdated directives must not undo what another has done for the new ones.
@@ -157,11 +188,7 @@ impl EventLoop {
         });
         let Some(transfer) = transfer else { return };
 
-        let mut busy_ns = BTreeMap::new();
-        for (index, ns) in &self.io.meter.requests {
-            *busy_ns.entry(*index).or_default() += ns;
-        }
-        for index in balancer::choose(Vec::from_iter(busy_ns), transfer.share) {
+        for index in balancer::choose(busy_ns, transfer.share) {
             self.migrate(index, transfer.to);
         }
     }
@@ -183,7 +210,7 @@ impl EventLoop {
         let wait_ns = meter.sample.wait_ns + 1000 * held_up_us;
         Sample {
             length_ns,
-            cpu_ns: cpu_ns.min(length_ns),
+            cpu_ns: (meter.sample.cpu_ns + cpu_ns).min(length_ns),
             spin_ns,
             commands,
             held_up,
@@ -193,7 +220,7 @@ impl EventLoop {
     }
 
     /// This thread's CPU time and its time of spinning since the last call, in nanoseconds.
-    pub(super) fn take_thread_times(&mut self) -> (u64, u64) {
+    fn take_thread_times(&mut self) -> (u64, u64) {
         let cpu_ns = ochre_os::time::thread_time().as_nanos() as u64;
         let before_ns = std::mem::replace(&mut self.cpu_ns, cpu_ns);
         (cpu_ns.saturating_sub(before_ns), lock_waits::take_spin_ns())

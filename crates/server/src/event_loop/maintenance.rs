@@ -45,6 +45,8 @@ pub(crate) struct Maintenance {
     /// Whether the rounds of expiry for keys and for hash fields are unfinished.
     has_keys_left: bool,
     has_fields_left: bool,
+    /// A round of expiry has outlasted a tick, and goes on.
+    pub(super) is_behind: bool,
     files_at_ms: i64,
     defrag: &'static Mutex<Defragmenter>,
     /// Time of the next step of defragmentation. Only loop 0 has one.
@@ -69,6 +71,7 @@ impl Maintenance {
             more: false,
             has_keys_left: false,
             has_fields_left: false,
+            is_behind: false,
             files_at_ms: 0,
             defrag,
             defrag_due_ns: None,
@@ -156,6 +159,7 @@ impl Maintenance {
         // Data that is being loaded neither expires nor is evicted.
         if engine.loading.is_on() {
             self.more = false;
+            self.is_behind = false;
         }
         if engine.loading.is_on() || !self.is_step_due(worker, clock) {
             return;
@@ -170,7 +174,8 @@ impl Maintenance {
     /// Runs one step of each maintenance task.
     fn poll(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
-        self.more = false;
+        let was_expiring =
+            std::mem::take(&mut self.more) && (self.has_keys_left || self.has_fields_left);
 
         let is_tick = now_ns - self.tick_ns >= Self::tick_ms(worker) * 1_000_000;
         if is_tick {
@@ -195,6 +200,7 @@ impl Maintenance {
         if engine.debug.active_expire.load(Ordering::Relaxed) && !rests {
             self.expire(engine, worker, clock, now_ns, STEP_NS);
         }
+        self.is_behind = self.more && (self.is_behind || (is_tick && was_expiring));
 
         if self.owner == 0 && !paused && engine.cluster.is_on() {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);

@@ -107,8 +107,17 @@ impl Aof {
         }
 
         let flushed = self.flush(engine, settings);
-        let followers = self.commit.followers.lock().take();
-        followers.into_iter().flatten().for_each(|index| engine.wake(index));
+        let followers = self.commit.followers.lock().take().unwrap_or_default();
+        // A write without a reply has no follower, and must reach the disk too.
+        if followers.is_empty()
+            && self.flushed(engine, settings).0.is_pending()
+            && !engine.saves.may_have_disk_error()
+        {
+            engine.wake(0);
+        }
+        for index in followers {
+            engine.wake(index);
+        }
         flushed
     }
 
