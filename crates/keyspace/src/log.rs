@@ -895,10 +895,10 @@ mod tests {
     fn a_large_record_counts_after_a_larger_one_has_left() {
         let log = ReplicationLog::new(0);
         log.turn_on();
+        log.pin(1, 0);
         for bytes in [900_000, 500_000] {
             let mut effects = Effects::default();
             effects.push(0, [&b"SET"[..], b"k", &vec![b'v'; bytes]].iter());
-            log.pin(1, log.end());
             log.append(&mut effects);
         }
         assert_eq!(log.largest_record() / 1000, 900);
