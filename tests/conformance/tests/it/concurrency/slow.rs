@@ -11,7 +11,7 @@ use crate::sentinel::watch::eventually;
 
 /// A script that runs for about a second, and logs that it has begun.
 const SLOW: &str = "redis.call('rpush', KEYS[1], 'a') redis.log(redis.LOG_WARNING, 'it has begun') \
-                    for i = 1, 20000000 do end return redis.call('rpush', KEYS[1], 'b')";
+                    for i = 1, 50000000 do end return redis.call('rpush', KEYS[1], 'b')";
 /// Timeout for checking whether a reply has already arrived.
 const MOMENT: Duration = Duration::from_millis(1);
 

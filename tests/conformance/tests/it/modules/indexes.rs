@@ -114,8 +114,8 @@ fn a_slow_script_on_an_indexed_hash_delays_only_the_queries_of_its_index() {
     // These are in every shard.
     fill(&mut client, "b:", DOCUMENTS);
     let mut scripted = server.client();
-    let script =
-        "redis.call('HGET', KEYS[1], 'text') repeat until redis.call('PUBLISH', 'end', '') > 0";
+    let script = "redis.call('HGET', KEYS[1], 'text') \
+        repeat until redis.call('PUBSUB', 'NUMSUB', 'end')[2] > 0";
     scripted.send(&["EVAL", script, "1", "a:1"]);
     await_command(&mut client, "eval");
     let all = format!("FT.SEARCH b * RETURN 1 kind LIMIT 0 {DOCUMENTS} TIMEOUT 0");
@@ -123,6 +123,7 @@ fn a_slow_script_on_an_indexed_hash_delays_only_the_queries_of_its_index() {
     let waiting = send_queries(&server, "FT.SEARCH a two");
     assert_eq!(total(&client.line(&all)), DOCUMENTS);
     run(&mut client, "SUBSCRIBE end");
+    assert!(scripted.reply().is_null());
     for mut other in waiting {
         assert_eq!(total(&other.reply()), 1);
     }
