@@ -310,6 +310,8 @@ impl EventLoop {
         while !self.engine.is_stopping() {
             if quiet >= QUIET && pool.may_rest() {
                 thread::park();
+                // One wake-up may stand for both a command and its request for a hand-off.
+                looks_again = pool.loops.iter().any(|it| it.is_long.load(Ordering::Relaxed));
                 quiet = 0;
                 continue;
             }
