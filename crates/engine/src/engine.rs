@@ -109,6 +109,13 @@ impl Stopwatch {
     }
 }
 
+/// The encoded reply to COMMAND, which some clients ask for on each connection.
+pub(crate) struct CommandList {
+    pub(crate) form: (Compat, ochre_resp::Protocol),
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) _size: ochre_base::memory::Uncounted,
+}
+
 /// One server's state, shared by all of its threads.
 pub struct Engine {
     /// The sharded keyspace.
@@ -130,6 +137,8 @@ pub struct Engine {
     /// Each command's cached latency percentiles for INFO, with the call count, time and settings
     /// at their computation.
     pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
+    /// The last reply to COMMAND.
+    pub(crate) command_list: Mutex<Option<CommandList>>,
     /// The configuration's values, for CONFIG.
     pub config: Mutex<Config>,
     /// The command logs, by [`LogKind`].
@@ -233,6 +242,7 @@ impl Engine {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             group: Group::new(&runtime.settings, loops, shards.count(), &host.facts().run_id),
             memory_facts: Mutex::default(),
+            command_list: Mutex::default(),
             percentiles: Mutex::default(),
             services: Services::new(&shards),
             shards,
@@ -420,6 +430,7 @@ impl Engine {
         *self.diagnostics.deletions.lock() = Default::default();
         self.percentiles.lock().clear();
         self.walks.lock().clear();
+        *self.command_list.lock() = None;
 
         for mailbox in &self.mailboxes {
             mailbox.clear();

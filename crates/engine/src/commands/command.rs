@@ -2,6 +2,7 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, matches};
+use ochre_base::memory::Uncounted;
 use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::keys::each_key;
@@ -13,6 +14,7 @@ use crate::commands::help;
 use crate::commands::table::{Handler, SessionRow};
 use crate::context::Context;
 use crate::docs;
+use crate::engine::CommandList;
 use crate::request::watch::bounded_pattern;
 use crate::state::registry::{Registry, Row};
 
@@ -110,13 +112,26 @@ fn all(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if args.len() > 1 {
         return Err(ochre_command::outcome::unknown_subcommand(row.spec.name, args[1]));
     }
-    let registry = cx.engine.registry;
+
+    let engine = cx.engine;
     let compat = cx.runtime().settings.compat;
-    let mut reply = cx.reply();
-    reply.array(tops(registry).count());
-    for row in tops(registry) {
-        describe(registry, compat, row, &mut reply);
-    }
+    let protocol = cx.session.protocol;
+
+    let mut cached = engine.command_list.lock();
+    cached.take_if(|list| list.form != (compat, protocol));
+    let list = cached.get_or_insert_with(|| {
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, protocol);
+        reply.array(tops(engine.registry).count());
+        for row in tops(engine.registry) {
+            describe(engine.registry, compat, row, &mut reply);
+        }
+
+        bytes.shrink_to_fit();
+        CommandList { form: (compat, protocol), _size: Uncounted::new(bytes.len()), bytes }
+    });
+
+    cx.reply().raw(&list.bytes);
     Ok(())
 }
 
