@@ -60,8 +60,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for workload in WORKLOADS.into_iter().filter(|name| options.wants(name)) {
         let requests = prepare(&servers, workload);
         let redis_on_one_thread = &servers[2];
-        let capacity =
-            measure(redis_on_one_thread, &requests, f64::INFINITY, options.seconds)?.rate;
+        let mut capacity: f64 = 0.0;
+        for _ in 0..options.pairs {
+            let point = measure(redis_on_one_thread, &requests, f64::INFINITY, options.seconds)?;
+            capacity = capacity.max(point.rate);
+        }
 
         let mut rows = Vec::new();
         for rate in SHARES.map(|share| share * capacity) {
@@ -225,6 +228,10 @@ fn measure(server: &Server, requests: &[Vec<u8>], rate: f64, seconds: f64) -> Re
         }
 
         poll.poll(&mut events, Some(Duration::ZERO))?;
+        if events.is_empty() {
+            // The kernel may have woken the server on this core.
+            std::thread::yield_now();
+        }
         for Token(index) in events.iter().map(mio::event::Event::token) {
             if pool[index].receive()? {
                 latencies_us.push(1e6 * (now_s() - pool[index].planned_s));
