@@ -55,6 +55,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (names, servers) = start_servers(options)?;
     let columns = ["Workload", "Planned req/s"].into_iter().chain(names.iter().map(String::as_str));
     let mut table = Table::new(&Vec::from_iter(columns));
+    table.has_own_load = true;
     let mut panels = Vec::new();
 
     for workload in WORKLOADS.into_iter().filter(|name| options.wants(name)) {

@@ -13,12 +13,15 @@ pub(crate) struct Table {
     text: String,
     /// Whether B is Ochre with other settings, instead of the peer.
     pub(crate) compares_settings: bool,
+    /// Whether the load has come from this program, instead of the client.
+    pub(crate) has_own_load: bool,
 }
 
 impl Table {
     /// A table with these column names; printed as it grows.
     pub(crate) fn new(columns: &[&str]) -> Table {
-        let mut table = Table { text: String::new(), compares_settings: false };
+        let mut table =
+            Table { text: String::new(), compares_settings: false, has_own_load: false };
         table.row(&columns.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>());
         table.line(&format!("|{}", "---|".repeat(columns.len())));
         table
@@ -49,7 +52,8 @@ pub(crate) fn write(
     // The field `v=` of Ochre has the version that it reports to Redis clients.
     let ours = Command::new(&options.ochre_path).arg("--version").output()?.stdout;
     let ours = String::from_utf8_lossy(&ours);
-    let client = options.client.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let client = options.client.file_name().unwrap_or_default().to_string_lossy();
+    let client = if table.has_own_load { "ochre-bench" } else { &client };
     let other = if table.compares_settings {
         "itself with other settings".to_owned()
     } else {
