@@ -1,4 +1,4 @@
-//! What the engine frees for an event loop that has nothing to do.
+//! Frees the engine's resources of a dormant event loop.
 
 use crate::engine::Engine;
 use crate::request::script::local;

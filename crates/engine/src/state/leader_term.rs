@@ -137,7 +137,7 @@ impl CommitPoint {
     }
 }
 
-/// How much of the log is in the AOF. Both numbers are values of [`ReplicationLog::appended`].
+/// The AOF's position in the log. Both numbers are values of [`ReplicationLog::appended`].
 #[derive(Debug, Clone, Copy)]
 pub struct AofProgress {
     /// The AOF must reach this number before the output that exists now may leave.

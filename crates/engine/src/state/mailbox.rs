@@ -11,7 +11,7 @@
 //! and moves the mail and the connection. So no mail is lost or overtaken.
 //!
 //! A mailbox's lock is the last one taken. Two are taken in the order of their loops.
-//! Its length is bounded by its producers: one message for
+//! A mailbox's length is bounded by its producers: one message for
 //! each waiting client, and pushes until the next iteration, which applies the output limits.
 
 #[cfg(feature = "shuttle")]

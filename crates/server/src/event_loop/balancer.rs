@@ -97,7 +97,7 @@ impl Sample {
     }
 }
 
-/// What the clients get.
+/// The throughput and the wait that clients see.
 #[derive(Debug, Clone, Copy)]
 struct Service {
     /// Commands a nanosecond.

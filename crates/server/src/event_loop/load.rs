@@ -20,7 +20,7 @@ const SHUFFLE_ITERATIONS: u64 = 4;
 /// With `io-threads-shuffle`, the number of active loops changes at one in so many migrations.
 const SHUFFLE_MIGRATIONS: u64 = 16;
 
-/// What decides the loop of a connection.
+/// The rule that assigns connections to event loops.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Policy {
     /// The balancer.

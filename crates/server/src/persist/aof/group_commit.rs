@@ -45,7 +45,7 @@ impl FlushAttempted {
     }
 }
 
-/// What the event loops know of the AOF without its mutex.
+/// The AOF's progress, which event loops read without its mutex.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommit {
     written: AtomicU64,
