@@ -57,11 +57,15 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
 
 fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
     let Some(down_since) = primary.odown_since else { return false };
-    if primary.is_failing_over() || core.now - down_since < rank(core, primary) * DELAY_PER_RANK {
+    let reaches_replica = primary.replicas.values().any(|replica| is_healthy(core, replica));
+    let delay = if reaches_replica { 0 } else { DELAY_WITHOUT_REPLICA };
+    let first = down_since + delay + rank(core, primary) * DELAY_PER_RANK;
+    if primary.is_failing_over() || core.now < first {
         return false;
     }
+
     let Some(started) = primary.failover.started_at else { return true };
-    let next = started.saturating_add(primary.failover_timeout().saturating_mul(2));
+    let next = (started + delay).saturating_add(primary.failover_timeout().saturating_mul(2));
     if core.now >= next {
         return true;
     }
@@ -79,6 +83,9 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
 
 /// Delay per rank before a sentinel starts a failover: enough for its predecessor to request votes.
 const DELAY_PER_RANK: Millis = 120;
+/// Further delay of a sentinel that reaches no replica. Its election would be in vain, and would
+/// delay the others. This is longer than the random part of their delays.
+const DELAY_WITHOUT_REPLICA: Millis = 2000;
 
 /// This sentinel's rank by run ID among the responsive ones. Staggering by rank avoids a split
 /// vote, which would delay the retry by twice `failover-timeout`. The first starts immediately, and
