@@ -85,8 +85,12 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
 /// Whether the primary has just restarted without data that a replica keeps for a failover.
 fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
     plant!(TrustEmptyStart, return false);
+
+    // The primary of a group copies the data back, unless no member reaches it.
+    let timeout = primary.timeout(primary.options.down_after);
+    let is_cut_off = primary.node.empty_since.is_some_and(|since| core.now - since > timeout);
     primary.replicas.values().any(|replica| {
-        replica.keeps_data
+        (replica.keeps_data || (is_cut_off && replica.is_in_group))
             && replica.priority != 0
             && !replica.node.is_down()
             && crate::info::is_at(core, &replica.follows, &primary.node.addr)

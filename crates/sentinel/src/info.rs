@@ -35,6 +35,8 @@ struct Facts<'a> {
     in_failover: bool,
     keeps_data: bool,
     is_in_group: bool,
+    /// See [`Node::empty_since`].
+    is_empty: bool,
 }
 
 fn facts(text: &str) -> Facts<'_> {
@@ -57,6 +59,7 @@ fn facts(text: &str) -> Facts<'_> {
             "master_failover_state" => facts.in_failover = value != "no-failover",
             "master_lost_history" => facts.keeps_data = value == "yes",
             "sync_group" => facts.is_in_group = !value.is_empty(),
+            "sync_state" => facts.is_empty = value == "empty",
             "slave_priority" => facts.priority = value.parse().ok(),
             "slave_repl_offset" => facts.offset = value.parse().ok(),
             "master_repl_offset" => facts.end = value.parse().ok(),
@@ -123,6 +126,7 @@ fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> Changes 
     text.clone_into(&mut node.info_text);
     node.info_at = Some(core.now);
     node.failover_since = facts.in_failover.then(|| node.failover_since.unwrap_or(core.now));
+    node.empty_since = facts.is_empty.then(|| node.empty_since.unwrap_or(core.now));
     let restarted = !node.run_id.is_empty() && node.run_id != facts.run_id;
     facts.run_id.clone_into(&mut node.run_id);
     let role_changed = facts.role.is_some_and(|role| role != node.role);

@@ -61,6 +61,8 @@ pub struct Node {
     pub role_at: Millis,
     /// Time since which the server has reported a running FAILOVER command.
     pub failover_since: Option<Millis>,
+    /// Time since which the server has reported that it has no data, no group and no replica.
+    pub(crate) empty_since: Option<Millis>,
     /// Earliest time of the next lookup of the instance's name.
     pub(crate) next_lookup_at: Millis,
 }
@@ -82,6 +84,7 @@ impl Node {
             role,
             role_at: now,
             failover_since: None,
+            empty_since: None,
             next_lookup_at: now,
         }
     }

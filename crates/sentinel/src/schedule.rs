@@ -33,7 +33,8 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
         primary.node.closed_at = Some(core.now);
     }
     // The primary may have restarted without its data.
-    let is_suspect = primary.node.closed_at.is_some_and(|at| core.now - at < AFTER_CLOSE);
+    let is_suspect = primary.node.closed_at.is_some_and(|at| core.now - at < AFTER_CLOSE)
+        || primary.node.empty_since.is_some();
     let busy = is_suspect
         || primary.node.is_down()
         || primary.odown_since.is_some()

@@ -68,6 +68,13 @@ pub fn lineage(engine: &Engine) -> Lineage {
     descent(engine).lineage.clone()
 }
 
+/// Whether this primary has no data, no group and no replica. It may be new, or it may have lost its
+/// files and its routes. Only the sentinels or the cluster can tell (rule 20).
+pub(crate) fn is_empty_and_alone(engine: &Engine) -> bool {
+    group::with(engine, |machine| machine.is_alone())
+        && descent(engine).lineage.last_write == Point::EMPTY
+}
+
 /// Applies a change that gives the data a new replication ID.
 fn change(engine: &Engine, change: impl FnOnce(&mut Lineage)) {
     let mut descent = descent(engine);

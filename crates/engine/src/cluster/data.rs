@@ -4,6 +4,7 @@
 //! runs the jobs that take locks, in order. Event loop 0 deletes the keys of lost slots in small
 //! steps; meanwhile the gate redirects clients to the new owner.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::thread;
 use ochre_pubsub::Kind;
 
-use crate::actions::{group, membership, pubsub, replication, restart};
+use crate::actions::{group, history, membership, pubsub, replication, restart};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
@@ -35,6 +36,9 @@ use crate::worker::{Caller, Worker};
 const STEP: usize = 64;
 /// Sleep time of the thread while no pause is in progress.
 const IDLE: Duration = Duration::from_secs(3600);
+
+/// Milliseconds for which an empty primary waits for its replicas to connect.
+const ALONE_MAX_MS: Millis = 4000;
 
 /// A request to the `cluster-data` thread.
 enum Job {
@@ -54,6 +58,8 @@ pub struct NodeData {
     lost: Vec<u16>,
     /// The primary that the server was last asked to replicate from.
     wanted: Option<Primary>,
+    /// The steady time since which this empty primary has had live replicas that do not reach it.
+    alone_since_ms: Cell<Option<Millis>>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
 
@@ -66,7 +72,30 @@ impl NodeData {
     ) -> io::Result<Self> {
         let (jobs, queue) = channel();
         thread::spawn("cluster-data", move || work(engine, &handle, &queue))?;
-        Ok(Self { engine, jobs, lost: Vec::new(), wanted: None, clock })
+        Ok(Self {
+            engine,
+            jobs,
+            lost: Vec::new(),
+            wanted: None,
+            alone_since_ms: Cell::new(None),
+            clock,
+        })
+    }
+
+    /// Whether this primary reaches no majority of its group, while its replicas could form one.
+    fn should_step_down(&self, now_ms: Millis) -> bool {
+        let engine = self.engine;
+        let has_successors = || engine.cluster.replicas_alive() > engine.settings().sync_replicas;
+        if !engine.group.is_on() {
+            return false;
+        }
+
+        let is_alone = history::is_empty_and_alone(engine) && has_successors();
+        let since_ms = is_alone.then(|| self.alone_since_ms.get().unwrap_or(now_ms));
+        self.alone_since_ms.set(since_ms);
+
+        since_ms.is_some_and(|since_ms| now_ms - since_ms > ALONE_MAX_MS)
+            || (group::with(engine, |machine| machine.is_cut_off()) && has_successors())
     }
 
     fn ask(&self, job: Job) {
@@ -125,13 +154,6 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
     }
 }
 
-/// Whether this primary reaches no majority of its group, while its replicas could form one.
-fn should_step_down(engine: &Engine) -> bool {
-    engine.group.is_on()
-        && group::with(engine, |machine| machine.is_cut_off())
-        && engine.cluster.replicas_alive() > engine.settings().sync_replicas
-}
-
 impl Server for NodeData {
     fn facts(&self) -> Facts {
         let primary_link = &self.engine.primary_link;
@@ -144,7 +166,7 @@ impl Server for NodeData {
             let now_ms = (self.clock)().steady_ms;
             let yielded = restart::yielded_offset(self.engine, now_ms);
             // Voters refuse a replica that is behind this offset. In a group, any replica will do.
-            let steps_down = should_step_down(self.engine);
+            let steps_down = self.should_step_down(now_ms);
             let offset =
                 if steps_down { 0 } else { yielded.unwrap_or_else(|| self.engine.log.end()) };
             return Facts {

@@ -169,7 +169,8 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
 fn sync_group(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     let summary = group::with(engine, |machine| machine.summary());
-    fields!(out, SYNC_STATE: summary.state);
+    let state = if history::is_empty_and_alone(engine) { "empty" } else { summary.state };
+    fields!(out, SYNC_STATE: state);
 
     if let Some(status) = summary.status {
         fields!(out,

@@ -227,6 +227,11 @@ impl Machine {
         self.membership.is_some() || self.statuses().any(|status| status.group.is_some())
     }
 
+    /// Whether this primary has no membership, and no node asks to be its replica.
+    pub fn is_alone(&self) -> bool {
+        !matches!(self.role, Role::Follower) && self.membership.is_none() && self.peers.is_empty()
+    }
+
     /// The newest status of each peer that is in no other group.
     pub(super) fn statuses(&self) -> impl Iterator<Item = Status> {
         self.peers.values().filter_map(|peer| peer.status).filter(|it| !self.is_foreign(it))
