@@ -17,6 +17,7 @@ use ochre_pubsub::Kind;
 use ochre_replication::group::{PsyncGrant, Status};
 use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
+use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
@@ -49,8 +50,38 @@ pub struct Multi {
 pub struct Queued {
     /// The command's index in the command table.
     pub row: RowId,
-    /// The command's arguments.
-    pub args: Vec<Vec<u8>>,
+    /// The command's arguments, each after its length as a `usize`.
+    packed: Vec<u8>,
+}
+
+impl Multi {
+    /// Queues a copy of a command.
+    pub(crate) fn push(&mut self, row: RowId, args: &[&[u8]]) {
+        let size = args.iter().map(|arg| size_of::<usize>() + arg.len()).sum();
+        let mut packed = Vec::with_capacity(size);
+        for arg in args {
+            packed.extend_from_slice(&arg.len().to_ne_bytes());
+            packed.extend_from_slice(arg);
+        }
+
+        self.bytes += size;
+        self.padding += occupied(size) - size;
+        self.queue.push(Queued { row, packed });
+    }
+}
+
+impl Queued {
+    /// The command's arguments, starting with its name.
+    pub(crate) fn args(&self) -> SmallVec<[&[u8]; 8]> {
+        let mut args = SmallVec::new();
+        let mut rest = &self.packed[..];
+        while let Some((len, tail)) = rest.split_first_chunk() {
+            let (arg, tail) = tail.split_at(usize::from_ne_bytes(*len));
+            args.push(arg);
+            rest = tail;
+        }
+        args
+    }
 }
 
 /// The reason why a client's next command cannot run yet.

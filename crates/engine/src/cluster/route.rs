@@ -177,7 +177,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     let mut db = cx.session.db;
     let collected = match (is_exec, &cx.session.multi) {
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
-            let args: SmallVec<[&[u8]; 8]> = queued.args.iter().map(Vec::as_slice).collect();
+            let args = queued.args();
             let row = cx.engine.registry.row(queued.row);
             if row.spec.flags.contains(Flags::SELECTS) {
                 let index = parse_i64(args[1]).and_then(|index| DbIndex::try_from(index).ok());

@@ -174,7 +174,7 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
 /// A queued command, ready to run.
 struct Command<'q> {
     row: &'static Row,
-    args: Vec<&'q [u8]>,
+    args: SmallVec<[&'q [u8]; 8]>,
     keys: SmallVec<[Key<'q>; 8]>,
 }
 
@@ -187,7 +187,7 @@ fn run_queue(
     let engine = cx.engine;
     let commands = Vec::from_iter(multi.queue.iter().map(|queued| {
         let row = engine.registry.row(queued.row);
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
+        let args = queued.args();
         Command { row, keys: handler::keys_of(row, &args), args }
     }));
     let mut keys: Vec<Key<'_>> = watches.iter().map(|watch| Key::new(&watch.name)).collect();

@@ -1,6 +1,6 @@
 //! Leads one command through its life cycle: gate, admission, handler, commit.
 
-use ochre_base::memory::{self, Working};
+use ochre_base::memory::Working;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
 use ochre_command::spec::{Flags, Group};
@@ -16,7 +16,7 @@ use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
 use crate::request::{blocking, detach, replayed, services, watch};
-use crate::session::{Queued, ReplyMode, Session, Wait};
+use crate::session::{ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
 use crate::worker::{Caller, Worker};
@@ -224,8 +224,7 @@ fn run_session(
     args: &[&[u8]],
     is_monitored: bool,
 ) -> Result<(), Retry> {
-    // Most session commands may read the statistics; scripting commands do not.
-    if row.spec.group != Group::Scripting {
+    if may_read_statistics(cx, row) {
         cx.flush_counts();
     }
 
@@ -271,6 +270,18 @@ fn run_session(
     cx.worker.work.raw = raw;
     cx.session.memory();
     Ok(())
+}
+
+/// Whether a session command needs this worker's buffered counts in the shared statistics.
+fn may_read_statistics(cx: &Context<'_>, row: &Row) -> bool {
+    match row.spec.group {
+        Group::Scripting => false,
+        Group::Transactions => {
+            let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
+            queue.any(|queued| matches!(cx.engine.registry.row(queued.row).run, Run::Server))
+        }
+        _ => true,
+    }
 }
 
 /// Locks, runs and commits a data command.
@@ -401,11 +412,8 @@ fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
             let db = args.get(1).and_then(|arg| parse_i64(arg)?.try_into().ok());
             multi.db = db.filter(|db| *db < cx.worker.runtime.databases).or(multi.db);
         }
-        let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-        multi.bytes += args.iter().map(|arg| arg.capacity() + size_of::<Vec<u8>>()).sum::<usize>();
-        multi.padding +=
-            args.iter().map(|arg| memory::occupied(arg.len()) - arg.len()).sum::<usize>();
-        multi.queue.push(Queued { row: row.id, args });
+        multi.push(row.id, args);
+
         let info = &cx.session.info;
         let relaxed = std::sync::atomic::Ordering::Relaxed;
         info.multi.store(multi.queue.len() as u32 + 1, relaxed);

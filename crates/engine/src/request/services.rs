@@ -89,12 +89,10 @@ fn any_command(
     test: impl Fn(&Row, &[&[u8]]) -> bool,
 ) -> bool {
     match &cx.session.multi {
-        Some(multi) if row.spec.flags.contains(Flags::RUNS_QUEUE) => {
-            multi.queue.iter().any(|queued| {
-                let args = Vec::from_iter(queued.args.iter().map(Vec::as_slice));
-                test(cx.engine.registry.row(queued.row), &args)
-            })
-        }
+        Some(multi) if row.spec.flags.contains(Flags::RUNS_QUEUE) => multi
+            .queue
+            .iter()
+            .any(|queued| test(cx.engine.registry.row(queued.row), &queued.args())),
         _ => test(row, args),
     }
 }

@@ -503,7 +503,5 @@ pub(super) fn any_command(
         return test(row, args.get(1).copied());
     }
     let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
-    queue.any(|queued| {
-        test(cx.engine.registry.row(queued.row), queued.args.get(1).map(Vec::as_slice))
-    })
+    queue.any(|queued| test(cx.engine.registry.row(queued.row), queued.args().get(1).copied()))
 }

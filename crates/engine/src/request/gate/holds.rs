@@ -96,10 +96,7 @@ pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
         return waits(row, args);
     }
     let queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
-    queue.into_iter().any(|queued| {
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        waits(cx.engine.registry.row(queued.row), &args)
-    })
+    queue.into_iter().any(|queued| waits(cx.engine.registry.row(queued.row), &queued.args()))
 }
 
 fn names_granted(held: &Held, row: &Row, args: &[&[u8]]) -> bool {
