@@ -184,11 +184,13 @@ impl Registers {
     /// Merges a sketch by taking the maximum of each register. On an error some may have been
     /// raised.
     pub fn merge(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
-        if form(bytes) == Some(Form::Dense) {
-            dense::raise_all(&mut self.0, &bytes[HEADER..]);
-            return Ok(());
+        static EMPTY: [u8; DENSE_LEN - HEADER] = [0; _];
+        match form(bytes) {
+            Some(Form::Dense) if self.0 == EMPTY => self.0.copy_from_slice(&bytes[HEADER..]),
+            Some(Form::Dense) => dense::raise_all(&mut self.0, &bytes[HEADER..]),
+            _ => raise_to_runs(&mut self.0, bytes)?,
         }
-        raise_to_runs(&mut self.0, bytes)
+        Ok(())
     }
 
     /// The register values, one byte each.
