@@ -73,8 +73,8 @@ bitflags! {
         /// The command locks shards one at a time as it visits them. In a transaction or script, it
         /// takes all locks.
         const WALKS_SHARDS = 1 << 23;
-        /// The command locks all shards at once, but does not wait for keys that a slow command has
-        /// detached from their shard.
+        /// The command locks all shards at once, or a random sample that has a live key. It does not
+        /// wait for keys that a slow command has detached from their shard.
         const ALL_SHARDS = 1 << 24;
         /// The command runs a script, which decides about its locks.
         const RUNS_SCRIPT = 1 << 25;

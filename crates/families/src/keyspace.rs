@@ -274,28 +274,27 @@ const _: () = assert!((1 << 39) / CURSOR_STEP * SHARD_SPAN < 10u64.pow(14), "Lua
 /// Random keys that RANDOMKEY tries before it falls back to a full scan.
 const RANDOM_TRIES: usize = 100;
 
+/// Chooses among the locked shards. They are all shards, or some that have a live key.
+///
 /// RANDOMKEY skips and deletes expired keys. If nearly all are expired, it returns the first live
 /// one. A replica cannot delete them, so like Redis it eventually returns an expired key.
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let db = ctx.db();
     let shown = Visibility::new(ctx);
-    let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);
-    let sizes: Vec<usize> =
-        ctx.data.env.shards.ids().map(|id| ctx.data.with_shard(id, len)).collect();
+    let len = |shard: &Shard| shard.db(db).len_without(shown.hidden);
+    let sizes: Vec<usize> = ctx.data.locked.each().map(len).collect();
     let total: usize = sizes.iter().sum();
 
     let mut last_expired = None;
     for _ in 0..RANDOM_TRIES {
         // A shard is chosen in proportion to its number of keys.
         let index = ctx.data.work.rng.below(total.max(1) as u64) as usize;
-        let Some(id) = shard_of_nth_key(&sizes, index) else { break };
-        let mut rng = ctx.data.work.rng.clone();
-        let sample = ctx.data.with_shard(id, |shard| {
-            let db = shard.db(db);
-            let entry = db.entry_of(db.table().sample(|| rng.next_u64())?);
-            shown.is_here(entry.key).then(|| (entry.key.to_vec(), entry.is_live(shown.now)))
-        });
-        ctx.data.work.rng = rng;
+        let shard = shard_of_nth_key(&sizes, index).and_then(|at| ctx.data.locked.each().nth(at));
+        let Some(db) = shard.map(|shard| shard.db(db)) else { break };
+
+        let entry = db.table().sample(|| ctx.data.work.rng.next_u64()).map(|it| db.entry_of(it));
+        let entry = entry.filter(|entry| shown.is_here(entry.key));
+        let sample = entry.map(|entry| (entry.key.to_vec(), entry.is_live(shown.now)));
 
         match sample {
             Some((name, true)) => {
@@ -310,12 +309,10 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
         }
     }
 
-    let found = ctx.data.env.shards.ids().find_map(|id| {
-        ctx.data.with_shard(id, |shard| {
-            let mut keys = shard.view(db).keys();
-            let key = keys.find(|key| key.is_live(shown.now) && shown.is_here(key.name))?;
-            Some(key.name.to_vec())
-        })
+    let found = ctx.data.locked.each().find_map(|shard| {
+        let mut keys = shard.view(db).keys();
+        let key = keys.find(|key| key.is_live(shown.now) && shown.is_here(key.name))?;
+        Some(key.name.to_vec())
     });
 
     let fallback = if ctx.data.env.keeps_expired { last_expired } else { None };
@@ -326,11 +323,11 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The shard that holds key number `index`, given the number of keys in each shard.
-fn shard_of_nth_key(sizes: &[usize], mut index: usize) -> Option<ShardId> {
+/// The position of the shard with key number `index`, given the number of keys in each shard.
+fn shard_of_nth_key(sizes: &[usize], mut index: usize) -> Option<usize> {
     for (id, &size) in sizes.iter().enumerate() {
         if index < size {
-            return Some(id as ShardId);
+            return Some(id);
         }
         index -= size;
     }

@@ -23,7 +23,7 @@ use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::queue::{Need, Wait as Request};
 use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::detach::KEYS_MAX;
-use ochre_keyspace::lock::Locked;
+use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::shard::Shard;
 
 use crate::context::Context;
@@ -42,8 +42,8 @@ pub(crate) enum Scope<'a> {
     Write(&'a [Key<'a>]),
     /// The command visits shards one at a time. It gets no locks.
     Walk,
-    /// The command reads all shards at once.
-    AllShards,
+    /// The command reads the shards from the first ID up to the second one at once.
+    Shards(ShardId, ShardId),
     /// The command may use any key. It gets no locks, but may take any.
     Exclusive,
 }
@@ -58,7 +58,7 @@ impl<'a> Scope<'a> {
     fn need(self) -> Need {
         match self {
             Self::Read(keys) | Self::Write(keys) => Need::of(keys),
-            Self::Walk | Self::AllShards | Self::Exclusive => Need::Everything,
+            Self::Walk | Self::Shards(..) | Self::Exclusive => Need::Everything,
         }
     }
 }
@@ -172,8 +172,33 @@ pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Result<Locked<'static>, Re
             cx.worker.work.key_count = counts.db(cx.session.db).keys;
             Ok(locked)
         }
-        Err(refusal) => Err(Retry::new(refusal, Scope::AllShards)),
+        Err(refusal) => Err(Retry::new(refusal, Scope::Walk)),
     }
+}
+
+/// Admits a command that needs a random key. Locks a few random shards if they have enough keys to
+/// stand for all, and a live one among them. Otherwise locks all shards.
+pub(crate) fn with_sample(cx: &mut Context<'_>) -> Result<Locked<'static>, Retry> {
+    const SHARDS: ShardId = 8;
+    const KEYS_MIN: usize = 16;
+
+    // In a cluster, hash tags can fill the shards very unevenly.
+    if !cx.worker.runtime.settings.cluster.enabled {
+        let id = cx.engine.shards.of(cx.worker.work.rng.next_u64());
+        let first = id - id % SHARDS;
+        let locked = command(cx, Scope::Shards(first, first + SHARDS))?;
+
+        let views = || locked.each().map(|shard| shard.view(cx.session.db));
+        let keys: usize = locked.each().map(|shard| shard.db(cx.session.db).len()).sum();
+        let now_ms = cx.worker.now.unix_ms;
+        if keys >= KEYS_MIN
+            && views().filter_map(|it| it.keys().next()).any(|it| it.is_live(now_ms))
+        {
+            return Ok(locked);
+        }
+    }
+
+    command(cx, Scope::Shards(0, cx.engine.shards.ids().end))
 }
 
 fn add_companions(
@@ -237,7 +262,7 @@ pub(crate) fn try_lock(
     let mut locked = match scope {
         Scope::Read(keys) | Scope::Write(keys) => runner.lock_keys(keys)?,
         Scope::Walk => runner.lock_for_walk()?,
-        Scope::AllShards => runner.lock_shards(engine.shards.ids())?,
+        Scope::Shards(start, end) => runner.lock_shards(start..end)?,
         Scope::Exclusive => {
             let locked = runner.lock_exclusive()?;
             worker.read_clock(engine);

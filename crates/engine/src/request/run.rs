@@ -354,13 +354,12 @@ fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Result<Locked<'static>,
     if row.spec.flags.contains(Flags::COUNTS_KEYS) {
         return admit::with_key_count(cx);
     }
-    let scope = if row.spec.flags.contains(Flags::WALKS_SHARDS) {
-        Scope::Walk
-    } else if row.spec.flags.contains(Flags::ALL_SHARDS) {
-        Scope::AllShards
-    } else {
-        Scope::Exclusive
-    };
+    if row.spec.flags.contains(Flags::ALL_SHARDS) {
+        return admit::with_sample(cx);
+    }
+
+    let scope =
+        if row.spec.flags.contains(Flags::WALKS_SHARDS) { Scope::Walk } else { Scope::Exclusive };
     let mut locked = admit::command(cx, scope)?;
     // This locks all shards for an exclusive command, and does nothing for the others.
     locked.widen_all();

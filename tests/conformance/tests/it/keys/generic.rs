@@ -308,3 +308,16 @@ fn debug_object_reports_the_length_of_the_saved_value() {
         assert!(reply.contains(&format!(" serializedlength:{length} ")), "{reply}");
     }
 }
+
+/// RANDOMKEY looks at a few shards of a large database, and still reaches all keys.
+#[test]
+fn randomkey_reaches_nearly_all_keys_of_a_large_database() {
+    let server = ochre_testkit::Server::ochre(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 2000");
+
+    let seen = std::collections::HashSet::<String>::from_iter(
+        (0..10_000).map(|_| client.shown("RANDOMKEY")),
+    );
+    assert!(seen.len() > 1900 && !seen.contains("(nil)"), "{} keys", seen.len());
+}
