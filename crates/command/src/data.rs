@@ -179,6 +179,7 @@ impl<'a> Data<'a> {
         Some(entry_ref)
     }
 
+    #[inline(never)]
     fn expire_if_needed(&mut self, key: Key<'_>, entry_ref: EntryRef) -> Option<EntryRef> {
         if self.locked.db(self.db, key).entry(entry_ref).is_live(self.env.expiry_now) {
             return Some(entry_ref);
@@ -246,6 +247,7 @@ impl<'a> Data<'a> {
     }
 
     /// Counts a miss and emits the key-miss event.
+    #[inline(never)]
     fn missed(&mut self, key: Key<'_>) {
         self.work.counts.misses += 1;
         self.announce(key, Class::KeyMiss, "keymiss");
@@ -267,12 +269,8 @@ impl<'a> Data<'a> {
     /// Updates the access clock of the key at `entry_ref`.
     #[inline]
     pub fn touch(&mut self, key: Key<'_>, entry_ref: EntryRef) {
-        let db = self.locked.db_mut(self.db, key);
-        let old = db.access(entry_ref);
-        let new = self.env.clock.touched(old, &mut self.work.rng);
-        if new != old {
-            db.set_access(entry_ref, new);
-        }
+        let touched = |old| self.env.clock.touched(old, &mut self.work.rng);
+        self.locked.db_mut(self.db, key).update_access(entry_ref, touched);
     }
 
     /// The type of the key at `entry_ref`.

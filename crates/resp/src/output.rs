@@ -149,6 +149,21 @@ impl From<Vec<u8>> for Output {
     }
 }
 
+/// See [`Output::footprint`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Footprint {
+    tail_capacity: usize,
+    chain_bytes: usize,
+}
+
+impl Footprint {
+    /// The heap bytes of the allocations.
+    #[inline]
+    pub fn bytes(self) -> usize {
+        occupied(self.tail_capacity) + self.chain_bytes
+    }
+}
+
 impl Output {
     /// A writer that appends replies.
     #[inline]
@@ -243,7 +258,13 @@ impl Output {
     /// Heap bytes of the output, without the shared strings.
     #[inline]
     pub fn allocated(&self) -> usize {
-        occupied(self.tail.capacity()) + self.chain.allocated()
+        self.footprint().bytes()
+    }
+
+    /// The sizes of the output's allocations. Cheaper to compare than [`Output::allocated`].
+    #[inline]
+    pub fn footprint(&self) -> Footprint {
+        Footprint { tail_capacity: self.tail.capacity(), chain_bytes: self.chain.allocated() }
     }
 
     /// The first contiguous pending bytes. Empty only if nothing is pending.

@@ -101,7 +101,7 @@ pub(crate) fn run_data(
 }
 
 /// Calls a data command's handler, and collects its effects. An error rolls the reply back.
-#[inline]
+#[inline(always)]
 pub(crate) fn call_handler(
     data: &mut Data<'_>,
     Call { row, args, keys, may_block }: Call<'_>,

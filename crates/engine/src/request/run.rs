@@ -133,10 +133,12 @@ fn attempt<'a>(
 fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
     let _budget = cx.worker.budget(cx.engine);
     let mut working = Working::begin();
-    let output_before = cx.out.allocated();
+    let output_before = cx.out.footprint();
     let result = run(cx);
     // The reply belongs to the connection, which declares it at the end of its turn.
-    working.transfer_to_parent(cx.out.allocated() as i64 - output_before as i64);
+    if cx.out.footprint() != output_before {
+        working.transfer_to_parent(cx.out.allocated() as i64 - output_before.bytes() as i64);
+    }
     result
 }
 

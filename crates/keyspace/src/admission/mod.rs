@@ -372,7 +372,7 @@ impl<'k> Runner<'k> {
     }
 
     /// Admits a command on these keys, and locks their shards.
-    #[inline]
+    #[inline(always)]
     pub fn lock_keys(&self, keys: &[Key<'_>]) -> Result<Locked<'k>, Refusal> {
         self.share();
         let locked = match keys {
@@ -465,7 +465,7 @@ impl<'k> Runner<'k> {
 
     /// Checks under the locks that no thread is in exclusive mode, and that the gate's version is
     /// unchanged.
-    #[inline]
+    #[inline(always)]
     fn confirm(&self, locked: Locked<'k>) -> Result<Locked<'k>, Refusal> {
         if self.shards.admission.exclusive.0.load(SeqCst) == 0 && self.is_current() {
             return Ok(locked);

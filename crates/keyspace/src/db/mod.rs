@@ -215,13 +215,13 @@ impl Db {
     }
 
     /// The entry at `slot`.
-    #[inline]
+    #[inline(always)]
     pub fn entry(&self, slot: EntryRef) -> Entry<'_> {
         self.entry_of(self.table.value(slot))
     }
 
     /// Decodes the entry at block reference `value`.
-    #[inline]
+    #[inline(always)]
     pub fn entry_of(&self, value: u32) -> Entry<'_> {
         Entry::parse(self.arena.bytes(Ref::from_raw(value)))
     }
@@ -434,9 +434,20 @@ impl Db {
     }
 
     /// The access clock of the key at `slot`, without looking at the rest of its entry.
-    #[inline]
+    #[inline(always)]
     pub fn access(&self, slot: EntryRef) -> u32 {
         Entry::access_of(self.arena.bytes(Ref::from_raw(self.table.value(slot))))
+    }
+
+    /// Changes the access clock of the key at `slot`. An equal value leaves its cache line clean.
+    #[inline(always)]
+    pub fn update_access(&mut self, slot: EntryRef, update: impl FnOnce(u32) -> u32) {
+        let bytes = self.arena.bytes_mut(Ref::from_raw(self.table.value(slot)));
+        let old = Entry::access_of(bytes);
+        let new = update(old);
+        if new != old {
+            set_access(bytes, new);
+        }
     }
 
     /// Sets the access clock of the key at `slot`.
