@@ -171,6 +171,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), own);
     assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
+    assert!(server.log().contains("The AOF ends at replication ID"), "{}", server.log());
 }
 
 #[test]
