@@ -124,8 +124,11 @@ impl EventLoop {
         if policy != Policy::Load {
             let loops = self.shared.inboxes.len();
             self.shared.with_balancer(self.engine, |balancer| balancer.set_active(loops));
-            for (count, index) in self.io.connections.indices().into_iter().enumerate() {
-                self.migrate(index, (usize::from(self.worker.index) + count) % loops);
+            for index in self.io.connections.indices() {
+                // The ID decides, so that a loop which applies the change later keeps what it has got.
+                let Some(connection) = self.io.connections.here(index) else { continue };
+                let to = connection.session.id() as usize % loops;
+                self.migrate(index, to);
             }
         }
     }

@@ -95,3 +95,18 @@ fn clients_keep_their_state_through_migrations() {
     assert!(figure(&mut writer, "connection_migrations") > 100);
     super::assert_several_loops_ran(&server);
 }
+
+#[test]
+fn always_active_spreads_the_existing_connections() {
+    let server = Server::ochre(&BALANCED);
+    let mut clients = [(); 32].map(|()| server.client());
+    for client in &mut clients {
+        client.line("PING");
+    }
+
+    clients[0].line("CONFIG SET io-threads-always-active yes");
+    wait_until("each loop has four clients", || {
+        let mut counts = (0..8).map(|at| clients[0].info("threads", &format!("io_thread_{at}")));
+        counts.all(|counts| counts.starts_with("clients=4,"))
+    });
+}
