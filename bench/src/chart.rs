@@ -130,6 +130,13 @@ fn stroke(line: usize) -> String {
     format!("fill='none' stroke='{colour}' stroke-width='2' stroke-dasharray='{}'", 4 * (line % 2))
 }
 
+/// The round values from 1 upwards in the range of a logarithmic axis.
+fn ticks((low, high): (f64, f64)) -> impl Iterator<Item = f64> {
+    let steps: &[f64] = if high > 100.0 * low { &[1.0] } else { &[1.0, 2.0, 5.0] };
+    let all = (0..9).flat_map(move |power| steps.iter().map(move |step| step * 10f64.powi(power)));
+    all.filter(move |value| (low..=high).contains(value))
+}
+
 fn panel_svg(panel: &Panel) -> String {
     let range = |of: fn(&(f64, f64)) -> f64| {
         let values = panel.lines.iter().flatten().map(of);
@@ -142,21 +149,26 @@ fn panel_svg(panel: &Panel) -> String {
     let y = |value| PANEL.1 - MARGIN - at(ys, value) * (PANEL.1 - MARGIN - 30.0);
 
     let mut out = format!("<text x='{MARGIN}' y='16'>{}</text>\n", escaped(&panel.title));
-    for step in [0.0, 0.25, 0.5, 0.75, 1.0] {
-        let [across, up] = [xs, ys].map(|(low, high)| low * (high / low).powf(step));
+    for up in ticks(ys) {
         let _ = writeln!(
             out,
             "<path d='M{MARGIN} {0:.1}H{1:.1}' stroke='#dddddd'/>\
-             <text x='45' y='{0:.1}' dy='4' text-anchor='end'>{up:.1}</text>\
-             <text x='{2:.1}' y='{3:.1}' dy='18' text-anchor='middle'>{across:.0}/s</text>",
+             <text x='45' y='{0:.1}' dy='4' text-anchor='end'>{up}</text>",
             y(up),
             x(xs.1),
+        );
+    }
+    for across in ticks(xs) {
+        let _ = writeln!(
+            out,
+            "<text x='{:.1}' y='{:.1}' dy='18' text-anchor='middle'>{across}/s</text>",
             x(across),
             y(ys.0)
         );
     }
 
-    for (line, points) in panel.lines.iter().enumerate() {
+    // The first line is drawn last, on top of the others.
+    for (line, points) in panel.lines.iter().enumerate().rev() {
         let points =
             Vec::from_iter(points.iter().map(|it| format!("{:.1},{:.1}", x(it.0), y(it.1))));
         let _ = writeln!(out, "<polyline points='{}' {}/>", points.join(" "), stroke(line));

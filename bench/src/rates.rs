@@ -21,7 +21,7 @@ use crate::options::Options;
 use crate::report::{self, Table};
 use crate::stats::{median, quantile};
 
-const WORKLOADS: [&str; 4] = ["cache", "queue", "limiter", "jobs"];
+const WORKLOADS: [&str; 5] = ["cache", "queue", "limiter", "jobs", "sessions"];
 /// The rates, as shares of the capacity of Redis on one thread.
 const SHARES: [f64; 6] = [0.05, 0.1, 0.25, 0.5, 0.75, 1.25];
 const CONNECTIONS: usize = 64;
@@ -36,9 +36,10 @@ const JOB: &str = "local id = redis.call('INCR', KEYS[1]) \
 
 const NOTES: &str = "The load comes from the benchmark's own generator, on 64 connections without \
     pipelines. It takes one core. Each cell has the medians of the CPU microseconds a request, and of \
-    the p99 latency in microseconds, counted from the planned time of sending. The last rate is beyond \
-    the capacity of Redis on one thread. If no server reaches it in the chart, the generator may be \
-    the limit.\n";
+    the p99 latency in microseconds, counted from the planned time of sending. The last rate is 1.25 \
+    times the measured capacity of Redis on one thread, which the generator may limit. A session \
+    connects, reads a key, and disconnects. The row `idle` has CPU microseconds a second. The chart \
+    shows the planned rates, and its axes are logarithmic.\n";
 
 /// The result of one run.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +59,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     table.has_own_load = true;
     let mut panels = Vec::new();
 
+    if options.wants("idle") {
+        table.row(&idle_row(&servers)?);
+    }
     for workload in WORKLOADS.into_iter().filter(|name| options.wants(name)) {
         let requests = prepare(&servers, workload);
         let redis_on_one_thread = &servers[2];
@@ -73,11 +77,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             let mut cells = vec![workload.to_owned(), format!("{rate:.0}")];
             cells.extend(points.iter().map(|it| format!("{:.1}; {:.0}", it.cpu_us, it.p99_us)));
             table.row(&cells);
-            rows.push(points);
+            rows.push((rate, points));
         }
 
         let panel = |title: &str, of: fn(&Point) -> f64| {
-            let line = |at: usize| rows.iter().map(|row| (row[at].rate, of(&row[at]))).collect();
+            let line = |at: usize| rows.iter().map(|(rate, row)| (*rate, of(&row[at]))).collect();
             Panel {
                 title: format!("{workload}: {title}"),
                 lines: (0..servers.len()).map(line).collect(),
@@ -89,6 +93,21 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
     let chart = chart::lines_svg(&names, &panels);
     report::write(options, "rates", "Fixed rates", &table, NOTES, &chart)
+}
+
+/// Measures the CPU microseconds a second of servers without a request.
+fn idle_row(servers: &[Server]) -> Result<Vec<String>> {
+    const SECONDS: u64 = 5;
+    let cpu_ns = || servers.iter().map(|it| machine::cpu_ns(it.pid())).collect::<Result<Vec<_>>>();
+
+    let before_ns = cpu_ns()?;
+    std::thread::sleep(Duration::from_secs(SECONDS));
+
+    let mut cells = vec!["idle".to_owned(), "0".to_owned()];
+    for (after_ns, before_ns) in cpu_ns()?.into_iter().zip(before_ns) {
+        cells.push(((after_ns - before_ns) / 1000 / SECONDS).to_string());
+    }
+    Ok(cells)
 }
 
 /// Starts Ochre, Redis and Valkey, each with one I/O thread and with several.
@@ -108,8 +127,15 @@ fn start_servers(options: &Options) -> Result<(Vec<String>, Vec<Server>)> {
     Ok(servers.into_iter().unzip())
 }
 
-/// Loads the keys and the script of a workload. Returns its encoded requests.
-fn prepare(servers: &[Server], workload: &str) -> Vec<Vec<u8>> {
+/// The requests of a workload.
+struct Requests {
+    encoded: Vec<Vec<u8>>,
+    /// Each request has a new connection.
+    reconnects: bool,
+}
+
+/// Loads the keys and the script of a workload.
+fn prepare(servers: &[Server], workload: &str) -> Requests {
     let value = "v".repeat(500);
     let script = if workload == "jobs" { JOB } else { LIMITER };
     let mut sha = String::new();
@@ -124,7 +150,7 @@ fn prepare(servers: &[Server], workload: &str) -> Vec<Vec<u8>> {
     let request = |n: usize| {
         let line = match workload {
             "cache" if n.is_multiple_of(8) => format!("SET key:{n} {value} EX 600"),
-            "cache" => format!("GET key:{n}"),
+            "cache" | "sessions" => format!("GET key:{n}"),
             "queue" if n.is_multiple_of(2) => "BRPOP queue 0".to_owned(),
             "queue" => format!("LPUSH queue {value}"),
             "limiter" => format!("EVALSHA {sha} 1 rate:{n}"),
@@ -134,14 +160,14 @@ fn prepare(servers: &[Server], workload: &str) -> Vec<Vec<u8>> {
         push_command(&mut bytes, &Vec::from_iter(line.split(' ')));
         bytes
     };
-    (0..KEYS).map(request).collect()
+    Requests { encoded: (0..KEYS).map(request).collect(), reconnects: workload == "sessions" }
 }
 
 /// Measures all servers in turn at one rate, and returns the medians of each.
 fn take_turns(
     options: &Options,
     servers: &[Server],
-    requests: &[Vec<u8>],
+    requests: &Requests,
     rate: f64,
 ) -> Result<Vec<Point>> {
     let mut runs = vec![Vec::new(); servers.len()];
@@ -173,11 +199,14 @@ struct Connection {
 impl Connection {
     fn open(server: &Server, poll: &Poll, index: usize) -> Result<Self> {
         let mut stream = std::net::TcpStream::connect(("127.0.0.1", server.port()))?;
-        stream.set_nodelay(true)?;
-        // The server's work for a new connection is not to be measured.
+        // The server's work for the pool's connections is not to be measured.
         stream.write_all(b"PING\r\n")?;
         stream.read_exact(&mut [0; "+PONG\r\n".len()])?;
+        Self::new(stream, poll, index)
+    }
 
+    fn new(stream: std::net::TcpStream, poll: &Poll, index: usize) -> Result<Self> {
+        stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         let mut stream = TcpStream::from_std(stream);
         poll.registry().register(&mut stream, Token(index), Interest::READABLE)?;
@@ -202,7 +231,7 @@ impl Connection {
 }
 
 /// Sends `rate` requests a second for `seconds`, and waits for their replies.
-fn measure(server: &Server, requests: &[Vec<u8>], rate: f64, seconds: f64) -> Result<Point> {
+fn measure(server: &Server, requests: &Requests, rate: f64, seconds: f64) -> Result<Point> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(CONNECTIONS);
     let pool = (0..CONNECTIONS).map(|index| Connection::open(server, &poll, index));
@@ -223,8 +252,12 @@ fn measure(server: &Server, requests: &[Vec<u8>], rate: f64, seconds: f64) -> Re
             && (now_s() < seconds || sent % 2 == 1)
             && let Some(index) = free.pop_front()
         {
+            if requests.reconnects {
+                let stream = std::net::TcpStream::connect(("127.0.0.1", server.port()))?;
+                pool[index] = Connection::new(stream, &poll, index)?;
+            }
             pool[index].planned_s = sent as f64 / rate;
-            pool[index].stream.write_all(&requests[sent % requests.len()])?;
+            pool[index].stream.write_all(&requests.encoded[sent % KEYS])?;
             sent += 1;
         }
 
