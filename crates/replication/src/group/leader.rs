@@ -291,7 +291,7 @@ impl Machine {
             *newest = sent_at.max(*newest);
 
             // IDs that have ended must not pile up.
-            let kept_ms = self.config.member_timeout_ms();
+            let kept_ms = self.config.member_timeout_ms() + LEASE_MS;
             leader.heartbeats.retain(|_, at| sent_at - *at <= kept_ms);
             self.update_commit_and_lease();
         }
@@ -340,8 +340,15 @@ impl Machine {
 
     /// Whether a node is the leader, or has accepted one of its heartbeats within `span_ms`.
     pub(super) fn supports(&self, leader: &Leader, id: NodeId, span_ms: Millis) -> bool {
-        id == self.me.id
-            || leader.heartbeats.get(&id).is_some_and(|at| self.facts.now - *at < span_ms)
+        self.facts.now - self.supported_at(leader, id) < span_ms
+    }
+
+    /// The sending time of the last heartbeat that a node has accepted; now for the leader.
+    fn supported_at(&self, leader: &Leader, id: NodeId) -> BootTime {
+        if id == self.me.id {
+            return self.facts.now;
+        }
+        leader.heartbeats.get(&id).copied().unwrap_or(BootTime::LONG_AGO)
     }
 
     /// Whether a member is silent, and a node without a place in any group has its address.
@@ -412,13 +419,25 @@ impl Machine {
         }
 
         // Otherwise a failed member makes room for it, if those that remain can commit that change.
-        let failed =
-            membership.members.iter().position(|member| self.has_failed(leader, member))?;
-        next.members.remove(failed);
-        plant!(SwapAtOnce, next.members.push(learner));
-        let answers =
-            |it: &Member| self.supports(leader, it.id, LEASE_MS) && !self.has_failed(leader, it);
-        next.has_quorum(answers).then_some(next)
+        let now = self.facts.now;
+        let failed = membership.members.iter().position(|it| self.has_failed(leader, it, now))?;
+        let failed = next.members.remove(failed);
+        plant!(SwapAtOnce, next.members.push(learner.clone()));
+
+        let supported_at = |member: &Member| {
+            if self.has_failed(leader, member, now) {
+                BootTime::LONG_AGO
+            } else {
+                self.supported_at(leader, member.id)
+            }
+        };
+        let confirmed_at =
+            next.quorum_value(supported_at).min(self.supported_at(leader, learner.id));
+
+        // A removed member cannot return to a group without a quorum. So the others must have
+        // answered after it has failed.
+        (now - confirmed_at < LEASE_MS && self.has_failed(leader, &failed, confirmed_at))
+            .then_some(next)
     }
 
     /// The nodes that could be members now, at their present addresses. The leader is listed with each
@@ -444,13 +463,11 @@ impl Machine {
         live
     }
 
-    /// Whether a member is silent, is stalled, or has lost its ID.
-    fn has_failed(&self, leader: &Leader, member: &Member) -> bool {
-        let timeout_ms = self.config.member_timeout_ms();
-        let is_silent = self.facts.now - leader.membership_at >= timeout_ms
-            && !self.supports(leader, member.id, timeout_ms);
-        let is_stalled =
-            member.id != self.me.id && leader.is_stalled(member.id, self.facts.now - timeout_ms);
+    /// Whether a member was silent or stalled at the recent time `at`, or has lost its ID.
+    fn has_failed(&self, leader: &Leader, member: &Member, at: BootTime) -> bool {
+        let since = at - self.config.member_timeout_ms();
+        let is_silent = leader.membership_at.max(self.supported_at(leader, member.id)) <= since;
+        let is_stalled = member.id != self.me.id && leader.is_stalled(member.id, since);
         is_silent || is_stalled || self.is_replaced(member)
     }
 }
