@@ -445,6 +445,18 @@ pub(crate) fn refused(core: &mut Core, primary: &mut Primary, why: &str) {
 /// Polling interval for the promoted replica's role. Short, because clients are waiting.
 const PROMOTED_PERIOD: Millis = 100;
 
+/// The shortest wait for a coordinated handover between two live servers. FAILOVER ABORT during their
+/// handshake can leave two primaries, which loses writes outside a group.
+const HANDSHAKE_MS: Millis = 10_000;
+
+fn promotion_timeout(primary: &Primary) -> Millis {
+    let promoted = primary.failover.promoted.as_ref().and_then(|key| primary.replicas.get(key));
+    let may_lose_writes = primary.failover.cause == Cause::Coordinated
+        && !primary.node.is_down()
+        && promoted.is_some_and(|replica| !replica.node.is_down() && !replica.is_in_group);
+    primary.failover_timeout().max(if may_lose_writes { HANDSHAKE_MS } else { 0 })
+}
+
 fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     let command = server_command(&primary.options, "info");
     let promoted = primary.failover.promoted.as_ref().and_then(|key| primary.replicas.get_mut(key));
@@ -454,7 +466,7 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     {
         node.info_sent_at = Some(core.now);
     }
-    if core.now - primary.failover.step_at <= primary.failover_timeout() {
+    if core.now - primary.failover.step_at <= promotion_timeout(primary) {
         return;
     }
     if primary.failover.cause == Cause::Coordinated {
