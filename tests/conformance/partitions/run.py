@@ -177,6 +177,9 @@ class Run:
 
         def is_whole(shard):
             shard.sort(key=lambda node: "role:slave" in node.info())
+            # A replaced primary still lists its replicas, until it hears of its successor.
+            if "role:slave" not in shard[1].info():
+                return False
             info = shard[0].info()
             return info.count("state=online") == 2 and info.count("state=up") == 3 * self.replicas
 
