@@ -75,6 +75,7 @@ impl Machine {
 
     /// Starts or restarts the election, and decides where to catch up from.
     pub(super) fn tick_election(&mut self) {
+        self.forget_silent_votes();
         let Role::Candidate(candidate) = &self.role else { return };
 
         // This node has entered the election's term in another way, so it cannot vote for itself.
@@ -90,6 +91,18 @@ impl Machine {
         }
         self.set_source(source);
         self.time_wait_for_members();
+    }
+
+    /// Drops the votes of nodes that no longer answer. A win by them would only keep the other voters
+    /// from a candidate that reaches a quorum. A node that returns repeats its vote.
+    fn forget_silent_votes(&mut self) {
+        let Role::Candidate(candidate) = &self.role else { return };
+        let mut votes = candidate.votes.clone();
+        votes.retain(|id, _| self.is_recent(self.answered_at(*id)));
+
+        if let Role::Candidate(candidate) = &mut self.role {
+            candidate.votes = votes;
+        }
     }
 
     /// Begins the wait for all members when a quorum has voted.
