@@ -46,7 +46,11 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
         return;
     };
     let node = life.node;
-    let bound = asked + seconds(6);
+
+    // On a slow link, the replicas may need all of `shutdown-timeout` for a burst.
+    let may_lag = plan.kubernetes.is_some_and(|it| it.has_slow_links && it.has_loader);
+    let limit = seconds(if may_lag { 12 } else { 6 });
+    let bound = asked + limit;
     let mut troubles = history.troubles_in(before(bound, seconds(30)));
     // The restart that began this process is another fault, even if its span reaches the signal.
     let is_earlier = |it: &Trouble| it.span.start < life.span.start || it.span.end < asked;
@@ -55,7 +59,11 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     }
     // Like Redis, a server refuses to end before its first AOF is complete.
     if life.span.end > bound && !life.emits(is!(Trace::ShutdownAwaitsAof), asked..bound) {
-        verdict.broken("shutdown", bound, format!("node {node} still runs 6 s after SIGTERM"));
+        verdict.broken(
+            "shutdown",
+            bound,
+            format!("node {node} still runs {limit:?} after SIGTERM"),
+        );
     }
     let role = |life: &Life, time| life.state_at(time).map(|state| state.role);
     let replicas = plan.server_nodes().filter_map(|other| history.life_at(other, asked));
