@@ -123,6 +123,7 @@ impl Machine {
 
         let node = &mut self.nodes[key];
         node.facts.health = Health::Up;
+        node.facts.is_reported_up = false;
         node.failed_at = None;
         self.changed();
     }

@@ -35,6 +35,8 @@ impl Machine {
         let unix_offset = self.unix_offset;
         let latest = self.now + CLOCK_SKEW;
         let node = &mut self.nodes[key];
+        node.facts.is_reported_up = node.is_failed() && !is_bad;
+
         // A PONG reported by another node saves this node a PING.
         if !is_bad
             && node.facts.health == Health::Up

@@ -79,6 +79,8 @@ pub struct Node {
     pub primary: Option<NodeId>,
     /// Whether the node is up.
     pub health: Health,
+    /// Whether the last gossip about a failed node has called it up. Only its own PONG clears the failure.
+    pub is_reported_up: bool,
     /// Whether the node's real identifier is not known yet (`handshake`).
     pub in_handshake: bool,
     /// Whether the node's address is unknown (`noaddr`).
@@ -123,6 +125,7 @@ impl Node {
             in_handshake: false,
             has_no_address: false,
             no_failover: false,
+            is_reported_up: false,
             is_connected: false,
             ping_sent_at: 0,
             pong_at: 0,

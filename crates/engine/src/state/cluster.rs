@@ -125,7 +125,8 @@ impl Cluster {
     /// them.
     pub(crate) fn replicas_alive(&self) -> usize {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return 0 };
-        view.replicas(&view.me().id).filter(|node| node.health != Health::Failed).count()
+        let replicas = view.replicas(&view.me().id);
+        replicas.filter(|node| node.health != Health::Failed || node.is_reported_up).count()
     }
 
     /// Number of bus links, and the bytes queued on them.
