@@ -167,6 +167,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), changed);
     server.client().cmd(&["SET", "own", "x"]);
+    wait_until("the AOF has a base of its own", || server.log().contains("AOF rewrite finished"));
     stop(server);
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), own);
