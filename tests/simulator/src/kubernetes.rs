@@ -16,6 +16,8 @@ use crate::world::{NodeId, host, name};
 
 /// The bandwidth of the slowest routes, in bytes a second.
 pub(crate) const BANDWIDTH_MIN: u32 = 200_000;
+/// The usual size of a socket's buffer. A full one delays the other packets of a slow route by 80 ms.
+const SOCKET_BUFFER: usize = 16 << 10;
 
 /// The part of a plan that only `--kubernetes` has.
 #[derive(Debug, Clone, Copy)]
@@ -36,9 +38,11 @@ pub(crate) struct Kubernetes {
 /// Moves a plan to Kubernetes.
 pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
     let is_group = plan.sync_replicas > 0;
+    // A connection needs a buffer of this size to reach the lowest bandwidth over the plan's distance.
+    let in_flight = (2 * plan.distance * BANDWIDTH_MIN).as_secs() as usize;
     let kubernetes = Kubernetes {
         reuses_addresses: dice.one_in(2),
-        has_slow_links: dice.one_in(2),
+        has_slow_links: dice.one_in(2) && in_flight <= SOCKET_BUFFER,
         has_loader: dice.one_in(2),
         has_generator: dice.one_in(5),
         has_flood: is_group && dice.one_in(5),
@@ -46,8 +50,7 @@ pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
     };
     plan.kubernetes = Some(kubernetes);
 
-    // A full buffer delays the other packets of a slow route by 80 ms.
-    plan.system.socket_buffer = 16 << 10;
+    plan.system.socket_buffer = SOCKET_BUFFER.max(in_flight);
     let limit = kubernetes.replica_limit;
     plan.directives.push(format!("client-output-buffer-limit replica {limit} 0 0"));
     if kubernetes.has_flood {
