@@ -125,7 +125,11 @@ impl Cluster {
     /// them.
     pub(crate) fn replicas_alive(&self) -> usize {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return 0 };
-        let replicas = view.replicas(&view.me().id);
+        let me = view.me();
+
+        // A former primary's new role is known only from its own messages.
+        let others = view.nodes.iter().filter(|node| node.id != me.id);
+        let replicas = others.filter(|node| node.primary == Some(me.id) || node.shard == me.shard);
         replicas.filter(|node| node.health != Health::Failed || node.is_reported_up).count()
     }
 
