@@ -243,6 +243,11 @@ class Run:
         primary.wipe()
         primary.start()
 
+    def empty_restart_out_of_reach(self, primary, *replicas):
+        primary.cut_from(replicas)
+        self.empty_restart(primary)
+        self.await_writes(replicas)
+
     def two_failovers_in_a_row(self, primary, *replicas):
         shell(f"kill -STOP {primary.process.pid}")
         second = self.await_writes(replicas)
@@ -315,7 +320,7 @@ class Run:
         servers = [node for shard in self.shards[:2] for node in shard]
         for node, writes in itertools.product(servers, [True, True, False]):
             threading.Thread(target=self.work, args=(node, writes), daemon=True).start()
-        faults = [self.rolling_restart] if self.replicas else []
+        faults = [self.rolling_restart, self.empty_restart_out_of_reach] if self.replicas else []
         faults += [self.partition_of_the_primary, self.only_a_lagging_replica_is_in_reach, self.empty_restart]
         faults += [self.two_failovers_in_a_row, self.forced_failover]
         faults += [self.slot_move_during_a_failover] if len(self.shards) > 1 else []
