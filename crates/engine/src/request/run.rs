@@ -277,11 +277,11 @@ fn run_session(
 /// Whether a session command needs this worker's buffered counts in the shared statistics.
 fn may_read_statistics(cx: &Context<'_>, row: &Row) -> bool {
     match row.spec.group {
-        Group::Scripting => false,
-        Group::Transactions => {
+        _ if row.spec.flags.contains(Flags::RUNS_QUEUE) => {
             let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
             queue.any(|queued| matches!(cx.engine.registry.row(queued.row).run, Run::Server))
         }
+        Group::Scripting | Group::Transactions => false,
         _ => true,
     }
 }
