@@ -138,6 +138,7 @@ class Run:
         self.calls = []
         self.values = itertools.count(1)
         self.is_over = False
+        self.has_peer_sentinels = False
 
     def add_server(self, program, lines):
         common = f"masterauth {PASSWORD}\nappendonly yes\nrepl-diskless-sync-delay 0\nrepl-backlog-size 16kb\n"
@@ -145,6 +146,7 @@ class Run:
         return self.nodes[-1]
 
     def form_sentinels(self, program, sentinel):
+        self.has_peer_sentinels = sentinel != program
         first = self.add_server(program, "")
         self.shards = [[first] + [self.add_server(program, f"replicaof {first.host} {PORT}") for _ in range(2)]]
         self.settle()
@@ -320,7 +322,9 @@ class Run:
         servers = [node for shard in self.shards[:2] for node in shard]
         for node, writes in itertools.product(servers, [True, True, False]):
             threading.Thread(target=self.work, args=(node, writes), daemon=True).start()
-        faults = [self.rolling_restart, self.empty_restart_out_of_reach] if self.replicas else []
+        faults = [self.rolling_restart] if self.replicas else []
+        # The sentinels of a peer do not read `sync_state`.
+        faults += [self.empty_restart_out_of_reach] if self.replicas and not self.has_peer_sentinels else []
         faults += [self.partition_of_the_primary, self.only_a_lagging_replica_is_in_reach, self.empty_restart]
         faults += [self.two_failovers_in_a_row, self.forced_failover]
         faults += [self.slot_move_during_a_failover] if len(self.shards) > 1 else []
