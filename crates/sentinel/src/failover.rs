@@ -264,7 +264,10 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     let most = all().map(|replica| replica.offset).max().unwrap_or(0);
     let is_promoted = |replica: &Replica| {
         plant!(IgnorePromoted, return false);
-        replica.node.role == Role::Primary && replica.offset >= most && primary.node.is_down()
+        // After a handover, writes go on. A later INFO of another replica then has a higher offset.
+        let is_successor = !is_gone && crate::info::is_linked_to(&primary.node, &replica.node.addr);
+        let has_most = is_successor || replica.offset >= most;
+        replica.node.role == Role::Primary && has_most && primary.node.is_down()
     };
     let order = |replica: &&Replica| {
         let run_id = &replica.node.run_id;

@@ -75,6 +75,13 @@ fn facts(text: &str) -> Facts<'_> {
     facts
 }
 
+/// Whether a server's last INFO shows a working link to the primary at `addr`.
+pub(crate) fn is_linked_to(node: &Node, addr: &Addr) -> bool {
+    let facts = facts(&node.info_text);
+    let is_there = |(host, port)| port == addr.port && (host == addr.host || host == addr.ip);
+    facts.link_up && facts.follows.is_some_and(is_there)
+}
+
 /// Whether an INFO field describes a replica, such as `slave0`.
 fn is_numbered(name: &str) -> bool {
     let digits = name.strip_prefix("slave").unwrap_or_default();
