@@ -19,10 +19,10 @@ pub const PLANTED: &[Planted] = &[
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
-    ("WaitOutLostElection", Cluster, &["protection"], 1367),
+    ("WaitOutLostElection", Cluster, &["protection"], 1847),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
-    ("VoteTwice", Sentinel, &["vote", "majority"], 494),
+    ("VoteTwice", Sentinel, &["vote", "majority"], 643),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
     ("LeadByPlurality", Sentinel, &["majority"], 345),
     ("FollowOldConfig", Sentinel, &["epoch"], 34),
@@ -34,7 +34,7 @@ pub const PLANTED: &[Planted] = &[
     ("TrustEmptyStart", Sentinel, &["protection"], 123),
     ("StaleOffsets", Sentinel, &["choice", "loss"], 6343),
     ("IgnorePromoted", Sentinel, &["choice"], 583),
-    ("UnsyncedVote", Cluster, &["majority"], 6),
+    ("UnsyncedVote", Cluster, &["majority"], 7),
     ("VoteTwice", Cluster, &["vote", "majority"], 198),
     ("CountReplicas", Cluster, &["suspicion"], 99),
     ("KeepEpoch", Cluster, &["recovery", "loss"], 17),
@@ -45,14 +45,14 @@ pub const PLANTED: &[Planted] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"], 137),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
-    ("SkipLeasePings", Cluster, &["suspicion"], 348),
+    ("SkipLeasePings", Cluster, &["suspicion"], 649),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
-    ("NoCatchUp", Sentinel, &["linearizable"], 23),
-    ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 119),
+    ("NoCatchUp", Sentinel, &["linearizable"], 24),
+    ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
     ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 2336),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
@@ -60,10 +60,10 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
 
 /// Like [`PLANTED_IN_GROUPS`], for `--kubernetes`.
 pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
-    ("TrustUnclean", Sentinel, &["linearizable"], 4403),
+    ("TrustUnclean", Sentinel, &["linearizable"], 24804),
     ("NoRetention", Sentinel, &["full-sync"], 3113),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
-    ("NoReserve", Sentinel, &["liveness"], 24),
+    ("NoReserve", Sentinel, &["liveness"], 773),
 ];
 
 /// All planted faults.
