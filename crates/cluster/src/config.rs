@@ -74,6 +74,8 @@ pub struct Config {
     pub migration_barrier: u32,
     /// Whether this node may move to another shard by itself (`cluster-allow-replica-migration`).
     pub allow_replica_migration: bool,
+    /// `min-sync-replicas` is above 0.
+    pub is_synchronous: bool,
     /// The cluster is down while any slot is not served (`cluster-require-full-coverage`).
     pub require_full_coverage: bool,
     /// Time limit of CLUSTER FAILOVER (`cluster-manual-failover-timeout`).
@@ -107,6 +109,7 @@ impl Default for Config {
             no_failover: false,
             migration_barrier: 1,
             allow_replica_migration: true,
+            is_synchronous: false,
             require_full_coverage: true,
             manual_failover_timeout: 5000,
             link_sendbuf_limit: 0,

@@ -10,10 +10,17 @@ use crate::output::Level;
 /// Delay before a replica migrates to an orphaned primary, in milliseconds. The primary's own
 /// replica may return meanwhile.
 const ORPHAN_DELAY: Millis = 5000;
+/// Time without migration after `min-sync-replicas` was switched off, in milliseconds. An operator who
+/// restarts a group switches it on again, and the new group needs all replicas of the shard.
+const REGROUP_DELAY: Millis = 600_000;
 
 impl Machine {
     /// Records when each primary with slots lost its last working replica.
     pub(super) fn watch_orphans(&mut self) {
+        if self.config.is_synchronous {
+            self.synchronous_at = Some(self.now);
+        }
+
         let working = self.nodes.working_replicas();
         for key in self.nodes.keys() {
             let node = &mut self.nodes[key];
@@ -31,7 +38,8 @@ impl Machine {
         let orphan = self.nodes.iter().find(|(_, node)| node.orphaned_at.is_some_and(is_old));
         let Some((orphan, _)) = orphan else { return };
         let Some(mine) = self.my_primary() else { return };
-        if !self.is_ok || !self.config.allow_replica_migration {
+        let may_regroup = self.synchronous_at.is_some_and(|at| self.now - at < REGROUP_DELAY);
+        if !self.is_ok || !self.config.allow_replica_migration || may_regroup {
             return;
         }
 

@@ -111,6 +111,8 @@ pub struct Machine {
     started_at: Millis,
     /// Last time at which this node reached only a minority of the voting primaries.
     minority_at: Option<Millis>,
+    /// Last time at which `min-sync-replicas` was above 0.
+    synchronous_at: Option<Millis>,
     /// Time at which lost nodes were last searched for at the seed addresses.
     probed_at: Millis,
     /// Time of the last PING to a random node.
@@ -199,6 +201,7 @@ impl Machine {
             is_ok: false,
             started_at: now_ms,
             minority_at: None,
+            synchronous_at: None,
             probed_at: now_ms,
             random_ping_at: now_ms,
             election: Election::default(),

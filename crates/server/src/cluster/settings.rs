@@ -63,6 +63,7 @@ pub(super) fn config(settings: &Settings, bus_port: u16) -> Config {
         no_failover: cluster.no_failover,
         migration_barrier: cluster.migration_barrier,
         allow_replica_migration: cluster.allow_replica_migration && settings.sync_replicas == 0,
+        is_synchronous: settings.sync_replicas > 0,
         require_full_coverage: cluster.require_full_coverage,
         manual_failover_timeout: cluster.manual_failover_timeout_ms,
         link_sendbuf_limit: cluster.link_sendbuf_limit,
