@@ -448,16 +448,21 @@ pub(crate) fn refused(core: &mut Core, primary: &mut Primary, why: &str) {
 /// Polling interval for the promoted replica's role. Short, because clients are waiting.
 const PROMOTED_PERIOD: Millis = 100;
 
-/// The shortest wait for a coordinated handover between two live servers. FAILOVER ABORT during their
-/// handshake can leave two primaries, which loses writes outside a group.
+/// The shortest wait for a handover that cannot be aborted. Without it, writes stop until the
+/// sentinels find the old primary down for its role.
 const HANDSHAKE_MS: Millis = 10_000;
 
-fn promotion_timeout(primary: &Primary) -> Millis {
+/// Whether FAILOVER ABORT could cross the handshake with a live target. That leaves two primaries,
+/// which loses writes outside a group.
+fn is_abort_unsafe(primary: &Primary) -> bool {
     let promoted = primary.failover.promoted.as_ref().and_then(|key| primary.replicas.get(key));
-    let may_lose_writes = primary.failover.cause == Cause::Coordinated
-        && !primary.node.is_down()
-        && promoted.is_some_and(|replica| !replica.node.is_down() && !replica.is_in_group);
-    primary.failover_timeout().max(if may_lose_writes { HANDSHAKE_MS } else { 0 })
+    primary.failover.cause == Cause::Coordinated
+        && promoted.is_some_and(|replica| !replica.node.is_down() && !replica.is_in_group)
+}
+
+fn promotion_timeout(primary: &Primary) -> Millis {
+    let may_succeed = is_abort_unsafe(primary) && !primary.node.is_down();
+    primary.failover_timeout().max(if may_succeed { HANDSHAKE_MS } else { 0 })
 }
 
 fn wait_promotion(core: &mut Core, primary: &mut Primary) {
@@ -472,9 +477,10 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     if core.now - primary.failover.step_at <= promotion_timeout(primary) {
         return;
     }
-    if primary.failover.cause == Cause::Coordinated {
+
+    // Without ABORT, FAILOVER ends by its own timeout, or leaves a replica that an ordinary failover replaces.
+    if primary.failover.cause == Cause::Coordinated && !is_abort_unsafe(primary) {
         let command = server_command(&primary.options, "failover");
-        // If ABORT cannot be sent, FAILOVER's own timeout ends the attempt.
         core.send(primary.node.link, Purpose::Other, &[&*command, "ABORT"]);
     }
     abort(core, primary, "-failover-abort-slave-timeout");
