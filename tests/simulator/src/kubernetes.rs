@@ -40,17 +40,22 @@ pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
     let is_group = plan.sync_replicas > 0;
     // A connection needs a buffer of this size to reach the lowest bandwidth over the plan's distance.
     let in_flight = (2 * plan.distance * BANDWIDTH_MIN).as_secs() as usize;
-    let kubernetes = Kubernetes {
+    let mut kubernetes = Kubernetes {
         reuses_addresses: dice.one_in(2),
-        has_slow_links: dice.one_in(2) && in_flight <= SOCKET_BUFFER,
+        has_slow_links: dice.one_in(2),
         has_loader: dice.one_in(2),
         has_generator: dice.one_in(5),
         has_flood: is_group && dice.one_in(5),
         replica_limit: dice.pick(&[128 << 10, 8 << 20]),
     };
+
+    // On a slow route, a large buffer would delay heartbeats by seconds. With a small one, a distant
+    // replica could never keep up with the loader.
+    plan.system.socket_buffer =
+        if kubernetes.has_slow_links { SOCKET_BUFFER } else { SOCKET_BUFFER.max(in_flight) };
+    kubernetes.has_loader &= in_flight <= plan.system.socket_buffer;
     plan.kubernetes = Some(kubernetes);
 
-    plan.system.socket_buffer = SOCKET_BUFFER.max(in_flight);
     let limit = kubernetes.replica_limit;
     plan.directives.push(format!("client-output-buffer-limit replica {limit} 0 0"));
     if kubernetes.has_flood {

@@ -91,13 +91,14 @@ fn collect_excuses(history: &History, id: LifeId, excuses: &mut Vec<Excuse>) {
 /// The row of `docs/loss.md` that allows a promotion to lose writes, if any does.
 fn row_of_promotion(history: &History, life: &Life, time: Duration) -> Option<&'static str> {
     let around = |length| time.saturating_sub(length)..time + seconds(1);
+    let is_planned = life.emits(is!(Trace::FailoverTargetCaughtUp), before(time, seconds(1)))
+        || life.emits(is!(Trace::PromotedByFailover), around(seconds(1)));
+
     // Without a FIN, a replica learns of the restart only after `repl-timeout`.
-    if life.emits(is!(Trace::ReplicaKeepsData), around(AFTERMATH)) {
+    if !is_planned && life.emits(is!(Trace::ReplicaKeepsData), around(AFTERMATH)) {
         return Some("a primary restarts with less data");
     }
 
-    let is_planned = life.emits(is!(Trace::FailoverTargetCaughtUp), before(time, seconds(1)))
-        || life.emits(is!(Trace::PromotedByFailover), around(seconds(1)));
     // A planned failover can go wrong only by a fault at that time.
     let span = around(if is_planned { seconds(10) } else { AFTERMATH });
     history.troubles_in(span).find_map(|trouble| match trouble.cause {
