@@ -80,11 +80,7 @@ fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<()
     let stop = || engine.is_stopping();
     let destination = Destination::open(url, &stop)?;
     let file = fetch(&destination, &settings.dir)?;
-    install(settings, file).map_err(RestoreError::Install)?;
-
-    // With a backup as its base, an AOF has no replication position at the next start.
-    engine.saves.change(|state| state.rewrite_scheduled |= settings.append_only);
-    Ok(())
+    install(settings, file).map_err(RestoreError::Install)
 }
 
 /// Downloads the backup into a temporary file in `dir`.

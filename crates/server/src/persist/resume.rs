@@ -84,11 +84,15 @@ pub(super) fn after_aof(
     }
 
     let base = manifest.base.as_ref().map(|base| File::open(&dir.join(&base.name))).transpose()?;
+    let is_base_foreign = base.is_some_and(|file| Origin::read(file).is_no_base);
+    // With a backup as its base, the AOF would have no position at the next start either.
+    engine.saves.change(|state| state.rewrite_scheduled |= is_base_foreign);
+
     // A diverged member will replace its data. It needs the position to know what it has acknowledged.
     let is_diverged = group::with(engine, |machine| machine.is_diverged());
     // After an edit, a replaced base or a failed command, the data is that of no position.
     let is_sound = verdicts.iter().all(|verdict| verdict.edited.is_none())
-        && !base.is_some_and(|file| Origin::read(file).is_no_base)
+        && !is_base_foreign
         && (engine.replicas.stream_errors.load(Ordering::Relaxed) == 0 || is_diverged)
         && (unsealed == 0 || !(engine.primary_link.is_on() || engine.group.has_group_data()));
 
