@@ -91,6 +91,8 @@ bitflags! {
         const NOT_QUEUED = 1 << 30;
         /// The command runs the queue of a transaction, so checks apply to the queued commands.
         const RUNS_QUEUE = 1 << 31;
+        /// The command begins a transaction (MULTI).
+        const BEGINS_QUEUE = 1 << 52;
         /// The command changes the selected database to its first argument.
         const SELECTS = 1 << 32;
         /// The command's output is for a replica, and is not dropped as a reply would be.

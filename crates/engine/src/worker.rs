@@ -8,7 +8,7 @@ use ochre_base::clock::Now;
 use ochre_base::token::Budget;
 use ochre_cluster::View;
 use ochre_command::data::{Data, Env};
-use ochre_command::pending::PendingEffects;
+use ochre_command::pending::{PendingEffects, Pushes};
 use ochre_command::spec::Group;
 use ochre_keyspace::admission::Runner;
 use ochre_keyspace::evict::{AccessClock, Evictor};
@@ -129,6 +129,18 @@ pub(crate) struct ReplayOutcome {
     pub(crate) refusal: Option<String>,
     /// The error of the last command, if it failed.
     pub(crate) error: Option<String>,
+    /// In a lane: the effects that wait for the end of the window.
+    pub(crate) deferred: Vec<Deferred>,
+}
+
+/// The effects of one command of a lane that other clients would notice.
+#[derive(Debug)]
+pub(crate) struct Deferred {
+    /// A number that orders the commands. In a lane, it is the command's index.
+    pub(crate) position: usize,
+    pub(crate) pushes: Option<Box<Pushes>>,
+    /// Changed keys that have blocked clients.
+    pub(crate) ready: Vec<(DbIndex, Vec<u8>)>,
 }
 
 /// A call that was answered with an error, for the statistics.
@@ -456,6 +468,12 @@ impl Worker {
     #[inline]
     pub fn is_replaying(&self) -> bool {
         self.source != Source::Clients
+    }
+
+    /// Whether this worker runs a part of a window: see [`crate::request::parallel`].
+    #[inline]
+    pub(crate) fn is_lane(&self) -> bool {
+        self.runner.is_delegate()
     }
 
     /// Begins the memory budget of the next command.

@@ -105,7 +105,8 @@ pub(super) const ROWS: &[Directive] = &[
         "io-threads-shuffle",
         Kind::Bool,
         "no",
-        "For tests: move connections between event loops at random.",
+        "For tests: move connections between event loops at random, and apply even a few \
+         replicated commands in parallel.",
     )
     .hidden(),
     row(

@@ -41,7 +41,7 @@ const FAST: Flags = FLAGS.union(Flags::FAST);
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("multi", 1, FAST, Group::Transactions, multi)
-        .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
+        .with(Flags::BEGINS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
         .docs("1.2.0", "Starts a transaction. Commands are queued until EXEC.", "O(1)", ""),
     SessionRow::retryable("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
         .with(Flags::RUNS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))

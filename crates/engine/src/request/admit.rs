@@ -297,6 +297,11 @@ fn lock_destinations(
     mut locked: Locked<'static>,
     keys: &[Key<'_>],
 ) -> Result<Locked<'static>, Refusal> {
+    // A lane serves no blocked client, and runs no command with companions.
+    if worker.is_lane() {
+        return Ok(locked);
+    }
+
     let mut known = Vec::new();
     loop {
         let found = destinations(&locked, keys);
@@ -380,7 +385,8 @@ pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool
     if cx.worker.is_replaying() {
         cx.worker.runner.leave();
         cx.engine.shards.block(&mut cx.session.ticket, need, obstacle);
-        return !cx.engine.is_stopping();
+        // Even a shutdown lets a window finish.
+        return !cx.engine.is_stopping() || cx.worker.is_lane();
     }
     if cx.session.ticket.is_none() {
         cx.session.waiting_since_ns = cx.engine.host.ticks_ns();

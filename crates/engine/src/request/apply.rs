@@ -10,6 +10,8 @@
 //! SELECT, failed commands) are appended afterwards without a lock. Their order relative to a cut
 //! affects only the selected database, which the log records with the bytes.
 //!
+//! While the replica lags, whole windows take the place of commands ([`crate::request::parallel`]).
+//!
 //! **Privileges.** The primary's commands are never refused ([`crate::request::replayed`]). Keys do not expire
 //! for it: it deletes them itself, and until then its commands may rely on them.
 //!
@@ -28,9 +30,11 @@ use ochre_resp::{Output, Parser};
 
 use crate::actions::history::{self, Position};
 use crate::actions::tracking;
+use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::batch::{Processed, process};
+use crate::request::batch::Processed;
 use crate::request::delivery;
+use crate::request::parallel::ParallelApply;
 use crate::request::replayed::allow_all;
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
@@ -45,6 +49,7 @@ pub struct Applier {
     session: Box<Session>,
     parser: Parser,
     out: Output,
+    parallel: ParallelApply,
 }
 
 impl Applier {
@@ -62,21 +67,19 @@ impl Applier {
         let mut session = Session::new(info, true);
         allow_all(&mut session);
         session.select(db);
-        Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
+
+        let parallel = ParallelApply::new(engine.mailboxes.len());
+        Self { engine, worker, session, parser: Parser::new(), out: Output::default(), parallel }
     }
 
     /// Runs the complete commands at the start of `bytes`. Also returns whether a pause has
     /// stopped a command, which must be passed again with the rest.
     pub fn run(&mut self, _batch: &BatchLock<'_>, bytes: &mut [u8], now: Now) -> (Processed, bool) {
         self.worker.begin_iteration(self.engine, now);
-        let done = process(
-            self.engine,
-            &mut self.worker,
-            &mut self.session,
-            &mut self.parser,
-            bytes,
-            &mut self.out,
-        );
+        let Self { engine, worker, session, parser, out, parallel } = self;
+        let cx = &mut Context { engine, worker, session, out, held: None };
+        let done = parallel.process(cx, parser, bytes);
+
         // The primary gets no replies.
         self.out.retract(0);
         let is_paused = self.session.is_waiting();

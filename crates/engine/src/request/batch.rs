@@ -158,7 +158,7 @@ pub fn process(
 }
 
 #[inline]
-fn must_stop(session: &Session) -> bool {
+pub(super) fn must_stop(session: &Session) -> bool {
     session.is_waiting() || session.close_after_reply
 }
 

@@ -20,7 +20,7 @@ use crate::actions::{events, group, pubsub, tracking};
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::state::mailbox::Message;
-use crate::worker::{Caller, Worker};
+use crate::worker::{Caller, Deferred, Worker};
 
 /// Makes all pending effects visible to other clients. `db` is the database that is selected
 /// afterwards.
@@ -42,6 +42,9 @@ pub(crate) fn commit(
     // Most commands have nothing to release but their record in the log.
     if work.pushes.is_none() && work.ready.is_empty() && !locked.is_exclusive() {
         log(engine, work, db);
+    } else if worker.is_lane() {
+        log(engine, &mut worker.work, db);
+        defer(worker);
     } else {
         commit_with_pushes(engine, worker, locked, db);
     }
@@ -49,6 +52,16 @@ pub(crate) fn commit(
     if may_change_data && engine.group.is_on() {
         engine.group.last_changes.record(locked, worker.work.logged_to);
     }
+}
+
+/// Keeps a lane's pushes and ready keys for the commit of its window.
+#[cold]
+fn defer(worker: &mut Worker) {
+    worker.replay_outcome.deferred.push(Deferred {
+        position: worker.replay_outcome.count,
+        pushes: worker.work.pushes.take(),
+        ready: std::mem::take(&mut worker.work.ready),
+    });
 }
 
 #[inline(never)]

@@ -42,7 +42,8 @@ pub(crate) fn is_long(
     let may_be = !matches!(row.spec.extent, Extent::Few | Extent::Arguments)
         || args.len() > ARGS
         || cx.worker.all_are_slow;
-    may_be && has_much_to_do(cx, locked, row, args, keys)
+    // No client runs beside a lane, so it gains nothing by detaching.
+    may_be && !cx.worker.is_lane() && has_much_to_do(cx, locked, row, args, keys)
 }
 
 fn has_much_to_do(

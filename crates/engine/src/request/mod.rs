@@ -9,7 +9,8 @@
 //!
 //! [`run`] leads a command through steps 3 to 6.
 //!
-//! [`apply`] feeds the primary's stream into this path, and [`replay`] the AOF. The modules here
+//! [`apply`] feeds the primary's stream into this path, and [`replay`] the AOF. Both use
+//! [`parallel`] for several threads. The modules here
 //! call each other, because a command can run others: EXEC, a script, or a write that serves a
 //! blocked client.
 
@@ -22,6 +23,7 @@ pub mod delivery;
 pub(crate) mod detach;
 pub(crate) mod gate;
 pub(crate) mod handler;
+pub mod parallel;
 pub mod prefetch;
 pub mod replay;
 pub mod replayed;

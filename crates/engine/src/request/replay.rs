@@ -8,8 +8,9 @@ use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser, push_command};
 
+use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::batch::process;
+use crate::request::parallel::ParallelApply;
 use crate::request::replayed::allow_all;
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
@@ -23,6 +24,7 @@ pub struct Replay {
     session: Box<Session>,
     parser: Parser,
     out: Output,
+    parallel: ParallelApply,
 }
 
 /// A refused command that aborts the replay.
@@ -50,37 +52,28 @@ impl Refusal {
 impl Replay {
     /// Creates a replay whose commands see the time `now`.
     pub fn new(engine: &'static Engine, lazy_free: LazyFree, now: Now) -> Self {
-        Self::counted_by(engine, 0, lazy_free, now)
-    }
-
-    /// Creates one of several concurrent replays. Its commands are counted as those of event loop
-    /// `index`, modulo the number of loops.
-    pub fn counted_by(
-        engine: &'static Engine,
-        index: usize,
-        lazy_free: LazyFree,
-        now: Now,
-    ) -> Self {
-        let index = index % engine.mailboxes.len().max(1);
-        let mut worker = Worker::new(engine, index as u16, lazy_free, 0);
+        let mut worker = Worker::new(engine, 0, lazy_free, 0);
         worker.now = now;
         worker.source = Source::File;
         let mut session = Session::new(ClientInfo::internal().into(), true);
         allow_all(&mut session);
-        Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
+
+        let parallel = ParallelApply::new(1);
+        Self { engine, worker, session, parser: Parser::new(), out: Output::default(), parallel }
+    }
+
+    /// Lets the replay use up to so many threads for a large input.
+    pub fn with_threads(self, threads: usize) -> Self {
+        Self { parallel: ParallelApply::new(threads), ..self }
     }
 
     /// Runs complete commands, encoded as a client sends them, up to the first that is refused.
     pub fn run(&mut self, bytes: &mut [u8]) -> Result<(), Refusal> {
         self.worker.replay_outcome = Default::default();
-        let done = process(
-            self.engine,
-            &mut self.worker,
-            &mut self.session,
-            &mut self.parser,
-            bytes,
-            &mut self.out,
-        );
+        let Self { engine, worker, session, parser, out, parallel } = self;
+        let cx = &mut Context { engine, worker, session, out, held: None };
+        let done = parallel.process(cx, parser, bytes);
+
         let at = self.worker.replay_outcome.count;
         if let Some(reason) = self.worker.replay_outcome.refusal.take() {
             return Err(Refusal { at: at - 1, reason });

@@ -133,6 +133,11 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
         {
             warn_of_disk(cx);
         }
+        // A window is logged as a whole.
+        if cx.worker.is_lane() {
+            return;
+        }
+
         const MAY_WRITE: Flags = Flags::WRITE.union(Flags::RUNS_SCRIPT);
         cx.worker.work.effects.changes_data |=
             row.is_none_or(|row| row.spec.flags.intersects(MAY_WRITE));
@@ -158,6 +163,10 @@ pub(crate) fn put_back(cx: &mut Context<'_>, length: usize) {
 pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
     cx.out.retract(reply_start);
     cx.worker.replay_outcome.count += 1;
+    if cx.worker.is_lane() {
+        return;
+    }
+
     cx.session.close_after_reply =
         cx.worker.replay_outcome.refusal.is_some() || cx.worker.is_abandoned;
     if cx.worker.source == Source::Primary && cx.session.multi.is_none() {

@@ -152,6 +152,8 @@ pub struct Replicas {
     pub refused: AtomicU64,
     /// Number of commands from the primary that failed on this server.
     pub stream_errors: AtomicU64,
+    /// Number of commands from the primary that have run in windows, on several threads.
+    pub applied_in_parallel: AtomicU64,
     /// Bytes read from primaries.
     pub bytes_in: AtomicU64,
     /// Bytes of snapshots and of the log that were given to replicas.
@@ -172,6 +174,7 @@ impl Default for Replicas {
             partial: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             stream_errors: AtomicU64::new(0),
+            applied_in_parallel: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
         }

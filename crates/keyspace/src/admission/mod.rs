@@ -16,6 +16,9 @@
 //! flag for the next command of a batch, and for the loop's other clients that have waited for it:
 //! passing it on costs more than a short script.
 //!
+//! An exclusive runner may give parts of its work to **delegates** on other threads. They lock shards in
+//! ascending order, ignore the flag and the version, and yield to nobody.
+//!
 //! **The version** counts changes that can alter the gate's verdict. A runner publishes the version
 //! under which its command passed the gate, and tests it again under its locks. So the barrier (G5)
 //! is: [`Shards::raise_version`], then wait until [`Shards::behind_barrier`] finds no older runner.
@@ -164,6 +167,7 @@ impl Slot {
 pub struct Runner<'k> {
     shards: &'k Shards,
     slot: Arc<Slot>,
+    is_delegate: bool,
 }
 
 impl Shards {
@@ -172,11 +176,18 @@ impl Shards {
         let mut slots = lock(&self.admission.slots);
         let free = slots.iter().find(|slot| Arc::strong_count(slot) == 1).cloned();
         if let Some(slot) = free {
-            return Runner { shards: self, slot };
+            return Runner { shards: self, slot, is_delegate: false };
         }
         let slot = Arc::new(Slot { index: slots.len() as u32, ..Slot::default() });
         slots.push(Arc::clone(&slot));
-        Runner { shards: self, slot }
+        Runner { shards: self, slot, is_delegate: false }
+    }
+
+    /// Creates a runner that works on behalf of an exclusive one, which must hold no shard meanwhile.
+    pub fn delegate(&self) -> Runner<'_> {
+        let mut runner = self.runner();
+        runner.is_delegate = true;
+        runner
     }
 
     /// Makes every command that does not hold its locks yet pass the gate again. Call it after the
@@ -221,7 +232,7 @@ impl Shards {
         let is_own =
             |slot: &Slot, _| slot.version.load(SeqCst) != 0 && slot.thread.load(SeqCst) == thread;
         let runner = match self.find_slot(is_own) {
-            Some((slot, _)) => Runner { shards: self, slot },
+            Some((slot, _)) => Runner { shards: self, slot, is_delegate: false },
             None => self.runner(),
         };
         let mut ticket = None;
@@ -313,6 +324,12 @@ impl<'k> Runner<'k> {
     /// The shards that the runner belongs to.
     pub fn shards(&self) -> &'k Shards {
         self.shards
+    }
+
+    /// Whether the runner comes from [`Shards::delegate`].
+    #[inline]
+    pub fn is_delegate(&self) -> bool {
+        self.is_delegate
     }
 
     /// Whether the runner is active, and the gate's version has not changed since `enter`.
@@ -421,7 +438,9 @@ impl<'k> Runner<'k> {
         is_known: bool,
     ) -> Result<(), Obstacle> {
         let Admission { queue, slow, .. } = &self.shards.admission;
-        if pool::is_short() && token::phase() != Phase::Unlimited {
+        if self.is_delegate {
+            Ok(())
+        } else if pool::is_short() && token::phase() != Phase::Unlimited {
             Err(Obstacle::Memory)
         } else if slow.load(Relaxed) >= SLOW_MAX
             && let Some((slot, word)) = self.shards.find_slot(|_, word| word & ANNOUNCED != 0)
@@ -467,7 +486,8 @@ impl<'k> Runner<'k> {
     /// unchanged.
     #[inline(always)]
     fn confirm(&self, locked: Locked<'k>) -> Result<Locked<'k>, Refusal> {
-        if self.shards.admission.exclusive.0.load(SeqCst) == 0 && self.is_current() {
+        let is_open = self.shards.admission.exclusive.0.load(SeqCst) == 0 && self.is_current();
+        if is_open || self.is_delegate {
             return Ok(locked);
         }
         drop(locked);
@@ -503,6 +523,7 @@ impl<'k> Runner<'k> {
 
     /// Takes the exclusive flag, and waits until no other thread is in shared mode.
     fn become_exclusive(&self, blocking: u64) -> Result<(), Obstacle> {
+        debug_assert!(!self.is_delegate, "a delegate would wait for the runner that waits for it");
         let flag = &self.shards.admission.exclusive.0;
         if self.is_exclusive() && flag.load(SeqCst) & CLOSED == 0 {
             return Ok(());

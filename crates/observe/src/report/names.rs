@@ -203,6 +203,7 @@ names! {
         LACKED_WRITES_SECONDS_AGO = "lacked_writes_seconds_ago",
         LAST_REFUSAL_CODE = "last_refusal_code",
         LAST_REFUSAL_SECONDS_AGO = "last_refusal_seconds_ago",
+        PARALLEL_APPLY_COMMANDS = "parallel_apply_commands",
         PARALLEL_SCRIPT_RUNS = "parallel_script_runs",
         EXCLUSIVE_SCRIPT_RUNS = "exclusive_script_runs",
         HELD_UP_COMMANDS = "held_up_commands",

@@ -6,11 +6,9 @@
 //! primary changes. Reads block for at most [`TIMEOUT`], so timers and requests are checked
 //! several times a second.
 //!
-//! **Keeping up.** One read takes up to [`READ_SIZE`] bytes; all complete commands in it run as one
-//! batch, sixteen at a time with their keys prefetched, on this thread and without a hand-over.
-//! Further data waits in the kernel's buffer. So the stream is applied at the pace of one event
-//! loop that is sent pipelined commands without replies, which is more than one core of a primary
-//! writes; loops that serve readers run concurrently.
+//! **Keeping up.** A batch has the bytes that have arrived, up to about [`READ_SIZE`]. Further data
+//! waits in the kernel's buffer. A small batch runs on this thread, beside the loops that serve
+//! readers. A large one shows a lag, and runs on several ([`ochre_engine::request::parallel`]).
 //!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end
 //! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
@@ -35,6 +33,7 @@ use ochre_config::Settings;
 use ochre_engine::actions::{failover, group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
+use ochre_engine::request::parallel::WINDOW_BYTES;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
@@ -68,7 +67,9 @@ const SUSPENDED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
 const PAUSED_MAX: usize = 64 << 20;
 /// Maximum bytes per socket read.
-const READ_SIZE: usize = 256 << 10;
+const READ_SIZE: usize = WINDOW_BYTES;
+/// The size of a read after which more data has probably arrived. TLS returns no more at a time.
+const LARGE_READ: usize = 16 << 10;
 /// Input buffer capacity retained between batches.
 const INPUT_CAPACITY: usize = 1 << 20;
 
@@ -477,6 +478,24 @@ fn configure_socket(tcp: &Socket, settings: &Settings) -> io::Result<()> {
     tcp.set_write_timeout(Some(Duration::from_millis(write_timeout_ms)))
 }
 
+/// Reads once, and after a large read also takes the further bytes that have arrived.
+fn read_available(stream: &mut Stream, into: &mut [u8]) -> io::Result<usize> {
+    let mut filled = stream.read(into)?;
+    if filled < LARGE_READ || filled == into.len() {
+        return Ok(filled);
+    }
+
+    // A closed or broken connection shows again at the next call.
+    stream.socket().set_nonblocking(true)?;
+    while filled < into.len()
+        && let Ok(bytes @ 1..) = stream.read(&mut into[filled..])
+    {
+        filled += bytes;
+    }
+    stream.socket().set_nonblocking(false)?;
+    Ok(filled)
+}
+
 /// One connection with the primary.
 pub(super) struct PrimaryConnection<'w> {
     pub(super) context: &'w LinkContext,
@@ -611,7 +630,7 @@ impl PrimaryConnection<'_> {
     /// Waits briefly for input and returns the byte count.
     fn read(&mut self) -> Result<usize, LinkError> {
         self.tick()?;
-        match self.stream.read(&mut self.block) {
+        match read_available(&mut self.stream, &mut self.block) {
             Ok(0) => Err(LinkError::Closed),
             Ok(bytes) => {
                 self.input.extend_from_slice(&self.block[..bytes]);

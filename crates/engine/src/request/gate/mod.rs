@@ -94,7 +94,9 @@ fn is_killed(cx: &Context<'_>) -> bool {
 }
 
 fn is_paused(cx: &Context<'_>) -> bool {
-    cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off && cx.worker.source != Source::File
+    cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off
+        && cx.worker.source != Source::File
+        && !cx.worker.is_lane()
 }
 
 /// Whether loading may be in progress during this batch. A replica can start to load at any time.

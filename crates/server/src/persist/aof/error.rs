@@ -84,18 +84,15 @@ pub(crate) enum ReplayError {
          of your AOF file, then use ochre-check-aof --fix <filename>"
     )]
     Syntax { offset: u64, why: &'static str },
-    /// The engine has refused a command. The offset is unknown to the threads of a parallel replay.
+    /// The engine has refused a command.
     #[error("{}", explain(.refusal, *.offset))]
-    Refused { refusal: Refusal, offset: Option<u64> },
-    #[error("an AOF replay thread exited unexpectedly")]
-    LaneEnded,
+    Refused { refusal: Refusal, offset: u64 },
     #[error(transparent)]
     Interrupted(#[from] Interrupted),
 }
 
 /// The operator's error message for a command that fails startup.
-fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
-    let place = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+fn explain(refusal: &Refusal, offset: u64) -> String {
     let reply = &refusal.reason;
     // Tools look for the words that Redis logs.
     let reason = match refusal.unknown_command() {
@@ -109,7 +106,7 @@ fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
         ""
     };
     format!(
-        "cannot be loaded: the command{place} is refused: {reason}{hint}. Nothing in the file was \
-         changed"
+        "cannot be loaded: the command at offset {offset} is refused: {reason}{hint}. Nothing in \
+         the file was changed"
     )
 }

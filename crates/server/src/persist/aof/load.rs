@@ -24,7 +24,7 @@ use super::command_base::Head;
 use super::directory::sizes;
 use super::error::{AofError, FileError};
 use super::recover::RecoveryPoint;
-use super::replay::{Commands, End, replay, workers};
+use super::replay::{Commands, End, replay};
 use crate::persist::load::{LoadOptions, Origin, load_from, seconds_since, succeed};
 use crate::persist::{identity, keep};
 use crate::process::log;
@@ -155,7 +155,7 @@ fn read(
         before: source.before,
         stop: stop.unwrap_or(verdict.good),
     };
-    if let End::Cut(offset) = replay(engine, commands, workers(engine))? {
+    if let End::Cut(offset) = replay(engine, commands, ochre_os::thread::cpus())? {
         return Err(FileError::Changed { offset });
     }
 

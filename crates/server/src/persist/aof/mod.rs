@@ -5,7 +5,7 @@
 //! - [`group_commit`]: which event loop writes and syncs;
 //! - [`start`], [`single`]: taking over the files of an earlier process;
 //! - [`load`]: checking and loading them, with its errors in [`error`];
-//! - [`replay`]: their commands, run on several threads ([`lanes`]);
+//! - [`replay`]: their commands, run on several threads;
 //! - [`recover`]: point-in-time recovery;
 //! - [`candidates`]: finding recovery points;
 //! - [`holds`], [`extract`], [`undo`]: undoing a mass deletion while the server runs;
@@ -33,7 +33,6 @@ mod error;
 pub(crate) mod extract;
 mod group_commit;
 pub(crate) mod holds;
-mod lanes;
 pub(crate) mod load;
 pub(crate) mod recover;
 mod replay;

@@ -143,6 +143,8 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
         let keys = [3, 40, 2000][(seed % 3) as usize];
         let rare = [1, 8, 300, 2000][(seed % 4) as usize];
         let bytes = file(&mut rng, 6000, keys, rare);
+        let has_small_windows = ["yes", "no"][seed as usize / 12];
+        run_line(engine, &format!("CONFIG SET io-threads-shuffle {has_small_windows}"));
         let one = replayed(engine, &bytes, 1);
         // Commands after the last EXEC are queued and dropped.
         assert!(one.0.is_ok(), "seed {seed}: {one:?}");
@@ -159,6 +161,7 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
 #[test]
 fn parallel_replay_of_a_torn_file_stops_at_the_same_offset() {
     let engine = server();
+    run_line(engine, "CONFIG SET io-threads-shuffle yes");
     let mut rng = Rng::new(99);
     let bytes = file(&mut rng, 1500, 50, 6);
     for _ in 0..60 {
@@ -278,40 +281,4 @@ fn an_invalid_command_is_refused_with_its_offset() {
             }
         }
     }
-}
-
-#[test]
-fn commands_are_routed_to_replay_threads_by_their_keys() {
-    let engine = server();
-    ochre_os::thread::scope(|scope| {
-        let router = Router::new(engine, Lanes::new(engine, scope, 4));
-        let target = |line: &str| {
-            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            router.target(&words)
-        };
-        let lane = target("SET a v");
-        assert!(matches!(lane, Target::Lane(_)));
-        for line in ["HSET a f v", "del a", "MSET a 1 a 2", "LMPOP 1 a LEFT", "XADD a 1-1 f v"] {
-            assert_eq!(target(line), lane, "{line}");
-        }
-        let other = ('b'..='z').find(|key| target(&format!("GET {key}")) != lane).unwrap();
-        for line in [
-            &format!("MSET a 1 {other} 2"),
-            &format!("RENAME {other} a"),
-            "LMPOP x a LEFT",
-            "BLPOP a 0",
-            "FLUSHALL",
-            "SWAPDB 0 1",
-            "EVAL return(1) 1 a",
-            "SORT a BY k* STORE a",
-            "FUNCTION LOAD x",
-            "PUBLISH a b",
-            "PING",
-            "NOSUCH a",
-            "GET",
-        ] {
-            assert_eq!(target(line), Target::Alone, "{line}");
-        }
-        assert_eq!(target("select 1"), Target::Select);
-    });
 }

@@ -1,0 +1,193 @@
+//! Parallel apply: runs the primary's stream, or an AOF, on several threads.
+//!
+//! ```text
+//! input ──> window ──> lane 0, on this thread ──> join ──> log, pushes, blocked clients
+//!                  └─> lane 1, lane 2, ...    ──┘
+//! ```
+//!
+//! A **window** is a run of writes to named keys (`window`). Writes that share a key go to the same
+//! **lane** (`lane`), in their order. All others commute, so the result is that of the stream.
+//! Any other command ends the window, and runs on this thread as usual.
+//!
+//! **Others see only prefixes (I9, I10, I31).** A window is one exclusive command, whose lanes run on
+//! its behalf. So clients, snapshot cuts, barriers, a promotion and a shutdown come before or after it.
+//! Its commit appends all its bytes to the log, and then releases the lanes' pushes in the stream's order.
+//!
+//! **A window never waits.** If a slow command runs, or a client has waited twice, its commands run
+//! on this thread alone, beside the clients.
+//!
+//! **Failure.** A command that fails in a lane is a divergence at the window's first offset, so
+//! nothing of the window is acknowledged. The lanes still finish, so that data and log agree.
+//!
+//! Memory: a few times [`WINDOW_BYTES`]. Lane threads start on demand, and sleep between windows.
+
+mod lane;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use ochre_keyspace::lock::Locked;
+use ochre_resp::Parser;
+
+use self::lane::Lanes;
+use self::window::{Scanner, Window};
+use crate::context::Context;
+use crate::request::admit::{self, Scope};
+use crate::request::batch::{Processed, must_stop, process};
+use crate::request::commit::commit;
+use crate::request::replayed;
+use crate::state::clients::ClientInfo;
+use crate::state::pause::Pause;
+use crate::worker::Source;
+
+/// The size at which a window ends, in bytes: about a millisecond of small writes.
+pub const WINDOW_BYTES: usize = 256 << 10;
+/// The smallest window that is worth waking threads for, in bytes.
+const WINDOW_BYTES_MIN: usize = 32 << 10;
+/// Maximum number of lanes. With more, routing is the limit.
+const LANES_MAX: usize = 16;
+/// Number of large inputs that are not scanned, after one that had no work for the lanes. A scan adds
+/// up to a third to the cost of the commands.
+const BACKOFF_INPUTS: u32 = 8;
+
+/// The lanes of one stream of commands.
+#[derive(Debug)]
+pub(crate) struct ParallelApply {
+    lanes: Lanes,
+    /// Number of large inputs to run without a scan.
+    backoff: u32,
+}
+
+impl ParallelApply {
+    /// Prepares to apply a stream on up to `threads` threads, including the caller's.
+    pub(crate) fn new(threads: usize) -> Self {
+        Self { lanes: Lanes::new(threads.clamp(1, LANES_MAX)), backoff: 0 }
+    }
+
+    /// Like [`process`], but uses the lanes if `input` is large enough to show a lag.
+    pub(crate) fn process(
+        &mut self,
+        cx: &mut Context<'_>,
+        parser: &mut Parser,
+        input: &mut [u8],
+    ) -> Processed {
+        let is_forced = cx.runtime().settings.io_threads_shuffle;
+        let is_lagging = input.len() >= WINDOW_BYTES / 2;
+        if self.lanes.count() == 1 || !(is_lagging || is_forced) {
+            return run_here(cx, parser, input, 0);
+        }
+
+        if self.backoff > 0 && !is_forced {
+            self.backoff -= 1;
+            return run_here(cx, parser, input, 0);
+        }
+
+        self.backoff = BACKOFF_INPUTS;
+        let bytes_min = if is_forced { 1 } else { WINDOW_BYTES_MIN };
+        let mut scanner =
+            Scanner::new(cx.engine.registry, cx.runtime().databases, cx.session.multi.is_some());
+        let mut consumed = 0;
+
+        while let Some(window) = scanner.next_window(input, bytes_min) {
+            let range = window.range();
+            if consumed < range.start {
+                let done = run_here(cx, parser, &mut input[..range.start], consumed);
+                if done.broken || must_stop(cx.session) {
+                    return done;
+                }
+                consumed = done.consumed;
+            }
+
+            // A window that cannot run now stays in the input, for this thread.
+            if consumed == range.start && self.try_window(cx, window, input) {
+                *parser = Parser::new();
+                consumed = range.end;
+            }
+            if must_stop(cx.session) {
+                return Processed { consumed, ..Processed::default() };
+            }
+        }
+
+        run_here(cx, parser, input, consumed)
+    }
+
+    /// Applies a window. Returns false if it has done nothing.
+    fn try_window(&mut self, cx: &mut Context<'_>, window: &mut Window, input: &[u8]) -> bool {
+        // The routing comes first, because clients may run meanwhile.
+        let is_routed = cx.session.multi.is_none()
+            && cx.session.db < cx.runtime().databases
+            && self.lanes.route(cx, window, input);
+        if !is_routed {
+            return false;
+        }
+
+        self.backoff = 0;
+        let Some(mut locked) = admit_window(cx) else {
+            cx.worker.runner.leave();
+            return false;
+        };
+
+        self.lanes.run(cx.engine);
+
+        cx.session.select(window.last_db().unwrap_or(cx.session.db));
+        replayed::begin(cx, None, &input[window.range()]);
+        self.commit(cx, &mut locked);
+        drop(locked);
+        cx.worker.runner.leave();
+
+        count(cx, window.commands());
+        true
+    }
+
+    /// Logs the window, and then releases what its commands have deferred.
+    fn commit(&mut self, cx: &mut Context<'_>, locked: &mut Locked<'static>) {
+        let outcome = self.lanes.take_outcome();
+        let db = cx.session.db;
+        cx.worker.work.writer = cx.session.id();
+        commit(cx.engine, cx.worker, locked, db);
+
+        for deferred in outcome.deferred {
+            if !deferred.ready.is_empty() {
+                locked.widen_all();
+            }
+            cx.worker.work.pushes = deferred.pushes;
+            cx.worker.work.ready = deferred.ready;
+            commit(cx.engine, cx.worker, locked, db);
+        }
+
+        cx.session.close_after_reply = outcome.refusal.is_some();
+        cx.worker.replay_outcome.refusal = outcome.refusal;
+    }
+}
+
+/// Runs the commands from the offset `start` on, on this thread. The result counts from offset 0.
+fn run_here(
+    cx: &mut Context<'_>,
+    parser: &mut Parser,
+    input: &mut [u8],
+    start: usize,
+) -> Processed {
+    let done = process(cx.engine, cx.worker, cx.session, parser, &mut input[start..], cx.out);
+    Processed { consumed: start + done.consumed, ..done }
+}
+
+/// Takes exclusive mode for a window, if that needs no wait.
+fn admit_window(cx: &mut Context<'_>) -> Option<Locked<'static>> {
+    cx.worker.enter(cx.engine);
+    if cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off {
+        return None;
+    }
+    admit::command(cx, Scope::Exclusive).ok()
+}
+
+fn count(cx: &mut Context<'_>, commands: usize) {
+    cx.worker.replay_outcome.count += commands;
+    ClientInfo::add(&cx.session.info.commands, commands as u64);
+
+    let total = &cx.engine.replicas.applied_in_parallel;
+    if cx.worker.source == Source::Primary && total.fetch_add(commands as u64, Relaxed) == 0 {
+        cx.engine.host.log("This replica applies the stream on several threads while it lags.");
+    }
+}
