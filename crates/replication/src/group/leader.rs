@@ -20,6 +20,8 @@ const APPLIED_BYTES_PER_MS: u64 = 20_000;
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) term: u64,
+    /// The time at which the term has begun.
+    pub(super) elected_at: BootTime,
     /// The end of the term's first entry.
     pub(super) first_offset: u64,
     /// The end of the newest membership entry.
@@ -48,6 +50,7 @@ impl Leader {
     fn new(term: u64, first_offset: u64, now: BootTime) -> Self {
         Self {
             term,
+            elected_at: now,
             first_offset,
             membership_offset: first_offset,
             membership_at: now,

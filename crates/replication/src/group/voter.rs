@@ -124,8 +124,10 @@ impl Machine {
             return false;
         }
 
-        // Two candidates that gave way to each other would never finish.
-        if self.is_winning() {
+        // Two candidates that gave way to each other would never finish. The winner also needs time for
+        // its first lease, or a rival without a quorum could depose it again and again.
+        let has_just_won = matches!(&self.role, Role::Leader(it) if self.is_recent(it.elected_at));
+        if self.is_winning() || has_just_won {
             return false;
         }
 
