@@ -429,8 +429,8 @@ export const zh = {
   'All commands wait in a pause': '所有命令都被暂停了',
   'Writes wait in a pause': '写入被暂停了',
   'Replicas needed {0} full synchronizations in an hour': '一小时内发生了 {0} 次全量同步',
-  'The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica.':
-    '原因见日志。请检查 repl-backlog-size 和 client-output-buffer-limit replica 是否太小。',
+  'The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica. If writes outrun a replica, set repl-backpressure-size.':
+    '原因见日志。请检查 repl-backlog-size 和 client-output-buffer-limit replica 是否太小。如果是从节点跟不上写入，请设置 repl-backpressure-size。',
   'This primary has restarted without writes that a replica had': '主节点重启后丢了数据，比从节点还少',
   'If it has not synchronized yet, run REPLICAOF NO ONE on it. Otherwise look for dump.rdb.before-resync in its directory.':
     '从节点还没同步的话，马上在它上面执行 REPLICAOF NO ONE。已经同步了，就到它的数据目录找 dump.rdb.before-resync。',
@@ -483,7 +483,8 @@ export const zh = {
   '{0}:{1} has not answered for {2}. The log has the reason.': '{0}:{1} 已有 {2} 没有响应。原因见日志。',
   'The link to the primary is down': '与主节点的连接已断开',
   'Replica {0}:{1} is behind': '从节点 {0}:{1} 落后',
-  'A failover to it would lose {0} of writes.': '此时切换到该节点，会丢失 {0} 的写入。',
+  'A failover to it would lose {0} of writes. repl-backpressure-size makes writers wait for it.':
+    '此时切换到该节点，会丢失 {0} 的写入。设置 repl-backpressure-size 可以让写入等待它。',
   'Nothing takes over if this server fails.': '本实例故障时，没有节点可以接管。',
   'No replica is connected': '没有已连接的从节点',
   '{0} of {1} are in use, and no key is evicted.': '已用 {0}，上限 {1}，且不会淘汰键。',

@@ -37,7 +37,7 @@ use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
-use crate::state::replicas::Replicas;
+use crate::state::replicas::{NO_LIMIT, Replicas};
 use crate::state::sentinel::Sentinel;
 use crate::state::services::Services;
 use crate::state::shutdown::Shutdown;
@@ -529,7 +529,12 @@ impl Engine {
     pub fn pause_poll_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
         // Whoever ends one of these waits wakes the event loops.
-        if self.pauses.holds_writes() || self.migrations.hold_any() || self.group.is_on() {
+        let may_lack_room = self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
+        if self.pauses.holds_writes()
+            || self.migrations.hold_any()
+            || self.group.is_on()
+            || may_lack_room
+        {
             return MOST as u64;
         }
         (self.pauses.until_ms() - now_ms).clamp(0, MOST) as u64

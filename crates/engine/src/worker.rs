@@ -75,6 +75,8 @@ pub struct Worker {
     pub(crate) leader_term: Option<Arc<LeaderTerm>>,
     /// The lease of `leader_term` has held since the current batch arrived.
     pub(crate) has_lease: bool,
+    /// The end of this batch's last record. Asking the log would read a cache line that all writers change.
+    pub(crate) known_log_end: Option<u64>,
     /// The current client has output that waits for a majority.
     pub(crate) is_output_held: bool,
     /// Keys with an expiry that clients wrote to this replica.
@@ -209,6 +211,7 @@ impl Worker {
             is_in_group: false,
             leader_term: None,
             has_lease: false,
+            known_log_end: None,
             is_output_held: false,
             own_keys: OwnKeys::default(),
             source: Source::Clients,

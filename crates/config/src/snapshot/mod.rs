@@ -499,6 +499,8 @@ settings! {
         pub repl_timeout_ms: i64 = { get!(config, "repl-timeout", i64) * 1000 },
         /// `repl-backlog-ttl` in milliseconds; 0 keeps the backlog forever.
         pub backlog_ttl_ms: i64 = { get!(config, "repl-backlog-ttl", i64).saturating_mul(1000) },
+        /// The unsent log of a replica above which writers wait, in bytes; 0 for no limit.
+        pub backpressure_bytes: u64 = "repl-backpressure-size",
         /// The inverse of `repl-disable-tcp-nodelay`.
         pub repl_no_delay: bool = { !get!(config, "repl-disable-tcp-nodelay", bool) },
         /// Whether snapshots are streamed to replicas without a file.

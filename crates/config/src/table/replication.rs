@@ -138,6 +138,13 @@ pub(super) const ROWS: &[Directive] = &[
         "Time without replicas after which the backlog is freed; 0 keeps it.",
     ),
     row(
+        "repl-backpressure-size",
+        bytes(0),
+        "0",
+        "Writers wait while more than this is unsent to an asynchronous replica; 0 never waits. A \
+         replica that takes nothing for `sync-timeout` does not count.",
+    ),
+    row(
         "repl-disable-tcp-nodelay",
         Kind::Bool,
         "no",

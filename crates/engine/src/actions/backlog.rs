@@ -3,6 +3,10 @@
 //!
 //! The limit is the hard `client-output-buffer-limit` of replicas. In a group, two parts of the log do
 //! not count: the uncommitted one, which back-pressure bounds, and one write of any size.
+//!
+//! With `repl-backpressure-size`, writers wait long before an asynchronous replica reaches that limit.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use ochre_base::plant;
 use ochre_config::Settings;
@@ -10,6 +14,8 @@ use ochre_config::special::CLASS_REPLICA;
 
 use super::group;
 use crate::engine::Engine;
+use crate::session::ReplicaState;
+use crate::state::replicas::NO_LIMIT;
 
 /// The group's pin in the log. Clients count up from 0, and slot migrations down from the end.
 const PIN: u64 = u64::MAX / 2;
@@ -38,6 +44,37 @@ pub fn is_too_far_behind(
 ) -> bool {
     let end = if is_in_group { group_end(engine) } else { engine.log.end() };
     limit(settings).is_some_and(|limit| end.saturating_sub(offset) > limit)
+}
+
+/// Moves the offset beyond which writers wait for a replica, after `sent_bytes` have left for it.
+/// `stalled_ms` is the time for which its socket has taken nothing.
+pub fn update_write_limit(
+    engine: &Engine,
+    settings: &Settings,
+    state: &ReplicaState,
+    sent_bytes: u64,
+    stalled_ms: i64,
+) {
+    let replica = &state.replica;
+    let slows_writers = settings.backpressure_bytes > 0
+        && stalled_ms < settings.sync_timeout_ms
+        && replica.has_applied(0)
+        && !(engine.group.is_on() && replica.group_link.is_some());
+
+    // A replica can be far behind after a snapshot or a stall. Writers then get half of its speed.
+    let old = replica.write_limit.load(Relaxed);
+    let usual = state.offset.saturating_add(settings.backpressure_bytes);
+    let new = match old {
+        _ if !slows_writers => NO_LIMIT,
+        NO_LIMIT => usual.max(engine.log.end()),
+        _ => usual.max((old + sent_bytes / 2).min(engine.log.end() + settings.backpressure_bytes)),
+    };
+
+    if new != old {
+        replica.write_limit.store(new, Relaxed);
+        engine.replicas.update_write_limit();
+        group::wake_loops(engine, group::Wake::Holders);
+    }
 }
 
 /// Keeps the log that a live member lacks, and releases the rest.

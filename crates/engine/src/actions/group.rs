@@ -19,9 +19,9 @@ use crate::state::replicas::GroupLink;
 
 /// The event loops that a change of the leader term concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wake {
+pub(super) enum Wake {
     Nobody,
-    /// The loops that hold output.
+    /// The loops that hold output, or whose writers wait for room in the log.
     Holders,
     All,
 }
@@ -80,7 +80,7 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
     }
 }
 
-fn wake_loops(engine: &Engine, wake: Wake) {
+pub(super) fn wake_loops(engine: &Engine, wake: Wake) {
     for (mailbox, is_waiting) in engine.mailboxes.iter().zip(&engine.group.waiting_loops) {
         if is_waiting.swap(false, SeqCst) || wake == Wake::All {
             mailbox.send(Message::Wake);

@@ -331,6 +331,7 @@ fn run_all(
 
         if cx.worker.work.logged_to > 0 {
             cx.session.written_to = std::mem::take(&mut cx.worker.work.logged_to);
+            cx.worker.known_log_end = Some(cx.session.written_to);
         }
         if step == Step::Wait {
             return consumed;

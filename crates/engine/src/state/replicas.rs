@@ -24,6 +24,9 @@ use ochre_replication::group::Handshake;
 
 use super::group::Group;
 
+/// The write limit of a replica that slows no writer down.
+pub(crate) const NO_LIMIT: u64 = u64::MAX;
+
 /// The part of a replica's state that other threads may read.
 #[derive(Debug)]
 pub struct Replica {
@@ -53,6 +56,8 @@ pub struct Replica {
     pub has_aof: AtomicBool,
     /// The replica has said that it lacks a write, so it will never catch up.
     pub has_diverged: AtomicBool,
+    /// The log offset beyond which writers wait for this replica (`repl-backpressure-size`).
+    pub(crate) write_limit: AtomicU64,
     /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
     pub supports_failover: bool,
     /// Set if the replica has `min-sync-replicas` above 0.
@@ -136,6 +141,8 @@ pub enum Required {
 pub struct Replicas {
     count: AtomicUsize,
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
+    /// The lowest write limit of all replicas. It changes under the lock of `by_client`.
+    pub(crate) write_limit: AtomicU64,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
     pub(crate) waiting_count: AtomicUsize,
     /// The replication offset after the most recent REPLCONF GETACK.
@@ -165,6 +172,7 @@ impl Default for Replicas {
         Self {
             count: AtomicUsize::new(0),
             by_client: Mutex::default(),
+            write_limit: NO_LIMIT.into(),
             waiting: Mutex::default(),
             waiting_count: AtomicUsize::new(0),
             asked_at: AtomicU64::new(u64::MAX),
@@ -200,6 +208,15 @@ impl Replicas {
         let mut all = self.by_client.lock();
         all.remove(&client);
         self.count.store(all.len(), Ordering::Relaxed);
+        drop(all);
+        self.update_write_limit();
+    }
+
+    /// Finds the lowest write limit again.
+    pub(crate) fn update_write_limit(&self) {
+        let all = self.by_client.lock();
+        let limits = all.values().map(|replica| replica.write_limit.load(Ordering::Relaxed));
+        self.write_limit.store(limits.min().unwrap_or(NO_LIMIT), Ordering::SeqCst);
     }
 
     /// All replicas, ordered by client id.

@@ -456,7 +456,7 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
             replica.part(Part::IP)?,
             replica.part(Part::PORT)?
         );
-        let detail = phrase!("A failover to it would lose {0} of writes.", size(behind));
+        let detail = phrase!("A failover to it would lose {0} of writes. repl-backpressure-size makes writers wait for it.", size(behind));
         Some(Advice::new(Look, title, detail, link.clone()))
     })
 }
@@ -469,7 +469,7 @@ fn resync(evidence: &Evidence<'_>) -> Option<Advice> {
     }
     let title = phrase!("Replicas needed {0} full synchronizations in an hour", syncs);
     let detail = phrase!(
-        "The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica."
+        "The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica. If writes outrun a replica, set repl-backpressure-size."
     );
     Some(Advice::new(Look, title, detail, "nodes".into()))
 }

@@ -121,9 +121,28 @@ impl EventLoop {
                 self.io.replicas.retain(|other| *other != client);
                 continue;
             };
+
+            let before = self.sent_offset(index);
             more |= self.feed(index);
+            self.update_write_limit(index, before.unwrap_or(u64::MAX));
         }
         more
+    }
+
+    fn sent_offset(&mut self, index: usize) -> Option<u64> {
+        Some(self.io.connections.here(index)?.session.replica.as_ref()?.offset)
+    }
+
+    /// Applies back-pressure for a replica that was at the offset `before` until just now.
+    fn update_write_limit(&mut self, index: usize, before: u64) {
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let Some(state) = &connection.session.replica else { return };
+
+        let sent_bytes = state.offset.saturating_sub(before);
+        let stalled_ms =
+            if connection.stuck { self.worker.now.steady_ms - state.took_ms } else { 0 };
+        let settings = &self.worker.runtime.settings;
+        backlog::update_write_limit(self.engine, settings, state, sent_bytes, stalled_ms);
     }
 
     /// Fills and flushes one replica's output. Returns true if more data can be sent immediately.

@@ -25,7 +25,7 @@ use crate::session::{FeedSource, ReplicaState};
 use crate::state::clients::FLAG_REPLICA;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
-use crate::state::replicas::{AckWait, Replica, Required};
+use crate::state::replicas::{AckWait, NO_LIMIT, Replica, Required};
 use crate::state::transfer::{ReplicaVersion, SnapshotContent, SyncRequest};
 
 /// First version of Valkey whose replicas accept CLUSTER SETSLOT.
@@ -257,6 +257,7 @@ fn become_replica(
         has_loaded: from.is_some().into(),
         has_aof: false.into(),
         has_diverged: false.into(),
+        write_limit: NO_LIMIT.into(),
         supports_failover: announced.wants.reader.reads_valkey(),
         group_link: group::link_of(cx),
     });

@@ -5,6 +5,8 @@
 //! every write that any client was told of before. The command marks its connection, so that its
 //! output waits until a majority has all that the command has seen.
 
+use std::sync::atomic::Ordering::SeqCst;
+
 use ochre_acl::HELLO_CHANNEL;
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, Group};
@@ -54,20 +56,25 @@ pub(super) fn missing_database(cx: &mut Context<'_>, request: &Request<'_>) -> V
     )
 }
 
-/// Makes a writer wait while too much of the log is uncommitted. The writer holds no lock yet.
+/// Makes a writer wait while too much of the log is uncommitted, or unsent to a replica
+/// (`repl-backpressure-size`). The writer holds no lock yet.
 pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
     let queued_at_offset = cx.session.held.queued_at_offset.take();
-    let Some(leader_term) = &cx.worker.leader_term else { return Ok(()) };
     let is_hello = || row.spec.flags.contains(Flags::PUBSUB) && args.get(1) == Some(&HELLO_CHANNEL);
     if cx.worker.follows || !may_write(cx, row, args) || is_hello() {
         return Ok(());
     }
 
     // Only earlier writes count, so a long pipeline cannot starve another client.
-    let end = cx.engine.log.end().min(queued_at_offset.unwrap_or(u64::MAX));
+    let end = cx.worker.known_log_end.unwrap_or_else(|| cx.engine.log.end());
+    let end = end.min(queued_at_offset.unwrap_or(u64::MAX));
+    let leader_term = cx.worker.leader_term.as_ref().filter(|_| cx.worker.is_in_group);
     let bound = cx.runtime().settings.backlog_bytes.min(UNCOMMITTED_MAX);
-    let has_room = || end.saturating_sub(leader_term.uncommitted_from()) <= bound;
+    let has_room = || {
+        end <= cx.engine.replicas.write_limit.load(SeqCst)
+            && leader_term.is_none_or(|it| end.saturating_sub(it.uncommitted_from()) <= bound)
+    };
     if has_room() {
         return Ok(());
     }
@@ -78,7 +85,7 @@ pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         return Ok(());
     }
     cx.session.held.queued_at_offset = Some(end);
-    Err(if cx.worker.has_lease { Stop::Pause } else { without_lease(cx) })
+    Err(if cx.worker.has_lease || !cx.worker.is_in_group { Stop::Pause } else { without_lease(cx) })
 }
 
 /// Lets a connection beyond `maxclients` do nothing but prove that it is a member's or a sentinel's.

@@ -84,7 +84,7 @@ const RULES: &[Rule] = &[
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
-    rule(group::back_pressure,      CLIENT,                 |cx| cx.worker.is_in_group),
+    rule(group::back_pressure,      CLIENT,                 |cx| cx.worker.is_in_group || cx.runtime().settings.backpressure_bytes > 0),
     rule(group::majority,           CLIENT,                 |cx| cx.worker.is_in_group),
 ];
 
@@ -175,6 +175,7 @@ impl Gate {
     pub(crate) fn of_session(cx: &mut Context<'_>) -> Self {
         cx.worker.enter(cx.engine);
         cx.worker.is_out_of_memory = false;
+        cx.worker.known_log_end = None;
         if cx.worker.is_replaying() {
             return Self::arm(cx, STREAM);
         }
