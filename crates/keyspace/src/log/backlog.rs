@@ -1,0 +1,181 @@
+//! The backlog: the newest bytes of the log, in chunks. The log's mutex protects it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ochre_base::memory::{Uncounted, occupied};
+
+use super::{Effects, Mark, ReadError};
+use crate::shard::DbIndex;
+
+/// Maximum bytes of a chunk that holds more than one record: large enough to amortise its
+/// allocation, small enough to drop early.
+pub(super) const CHUNK: usize = 64 * 1024;
+/// Minimum chunk size. A small backlog uses small chunks, because only whole chunks are dropped.
+pub(super) const CHUNK_MIN: usize = 4 * 1024;
+/// The size from which [`super::ReplicationLog::largest_record`] counts a record, in bytes.
+pub(super) const LARGE_RECORD: u64 = 4096;
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    /// See [`super::ReplicationLog::appended`].
+    pub(super) appended: Arc<AtomicU64>,
+    pub(super) chunks: VecDeque<Vec<u8>>,
+    /// The memory that the chunks occupy, in bytes.
+    pub(super) held: usize,
+    /// Offset of the first byte held.
+    pub(super) start: u64,
+    /// Offset after the last byte.
+    pub(super) end: u64,
+    /// Offset after the last record that has changed data, since the log was restarted or off.
+    pub(super) last_write: Option<u64>,
+    /// The large records that no larger one has followed, oldest first.
+    pub(super) largest: VecDeque<Range<u64>>,
+    /// See [`super::ReplicationLog::take_idle`].
+    pub(super) idle: u64,
+    /// Backlog size limit in bytes.
+    pub(super) limit: usize,
+    /// The database that a reader at `end` has selected.
+    pub(super) selected: Option<DbIndex>,
+    /// Pinned offsets by reader ID. Bytes from these offsets on are kept regardless of the limit.
+    pub(super) pins: BTreeMap<u64, u64>,
+    /// Ranges of offsets that replicas receive and the AOF omits, in ascending order.
+    pub(super) replica_only: VecDeque<Range<u64>>,
+    /// Records of mass deletions that the AOF may not have written yet, in ascending order.
+    pub(super) marks: Vec<Mark>,
+    /// The log mirrors a primary's stream.
+    pub(super) follows: bool,
+    /// The bytes beyond the limit, which readers have pinned.
+    pub(super) pinned: Uncounted,
+}
+
+impl Backlog {
+    /// Remembers whether the newest record, which begins at `start`, changes data or belongs to a
+    /// mass deletion.
+    #[inline]
+    pub(super) fn note(&mut self, effects: &Effects, start: u64) {
+        if effects.changes_data {
+            self.last_write = Some(self.end);
+        }
+        if self.end - start >= LARGE_RECORD {
+            self.note_large_record(start..self.end);
+        }
+        if let Some(number) = effects.mark {
+            self.marks.push((number, start..self.end));
+        }
+    }
+
+    #[inline(never)]
+    fn note_large_record(&mut self, record: Range<u64>) {
+        let bytes = record.end - record.start;
+        while self.largest.pop_front_if(|old| old.end <= self.start).is_some() {}
+        while self.largest.pop_back_if(|old| old.end - old.start <= bytes).is_some() {}
+        self.largest.push_back(record);
+    }
+
+    pub(super) fn largest_record(&self) -> u64 {
+        let held = self.largest.iter().find(|record| record.end > self.start);
+        held.map_or(0, |record| record.end - record.start)
+    }
+
+    pub(super) fn read(
+        &self,
+        offset: u64,
+        max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<u64, ReadError> {
+        if offset < self.start {
+            return Err(ReadError::Lost);
+        }
+        if offset > self.end {
+            return Err(ReadError::Future);
+        }
+
+        // Readers are usually near the end, so search backwards.
+        let mut first = self.chunks.len();
+        let mut begins = self.end;
+        while begins > offset && first > 0 {
+            first -= 1;
+            begins -= self.chunks[first].len() as u64;
+        }
+
+        let mut skip = offset.saturating_sub(begins) as usize;
+        let mut left = max;
+        for chunk in self.chunks.range(first..) {
+            if skip >= chunk.len() {
+                skip -= chunk.len();
+                continue;
+            }
+
+            let part = &chunk[skip..];
+            let part = &part[..part.len().min(left)];
+            out.extend_from_slice(part);
+            left -= part.len();
+            skip = 0;
+            if left == 0 {
+                break;
+            }
+        }
+
+        Ok(offset + (max - left) as u64)
+    }
+
+    pub(super) fn write_control(&mut self, args: &[&[u8]]) {
+        let mut effects = Effects::default();
+        effects.add(0, args.iter());
+        self.write(&effects.bytes.last);
+        self.idle += effects.bytes.len() as u64;
+        self.trim();
+    }
+
+    pub(super) fn drop_chunks(&mut self) {
+        self.chunks = VecDeque::new();
+        self.held = 0;
+        self.largest = VecDeque::new();
+        self.pinned.set(0);
+    }
+
+    pub(super) fn chunk_size(&self) -> usize {
+        (self.limit / 4).clamp(CHUNK_MIN, CHUNK)
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        self.end += bytes.len() as u64;
+        let appended = self.appended.load(Ordering::Relaxed) + bytes.len() as u64;
+        self.appended.store(appended, Ordering::Release);
+
+        // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
+        let size = self.chunk_size();
+        if let Some(last) = self.chunks.back_mut()
+            && last.len() + bytes.len() <= last.capacity().min(size)
+        {
+            last.extend_from_slice(bytes);
+            return;
+        }
+        let mut chunk = Vec::with_capacity(size.max(bytes.len()));
+        chunk.extend_from_slice(bytes);
+        self.held += occupied(chunk.capacity());
+        self.chunks.push_back(chunk);
+    }
+
+    pub(super) fn trim(&mut self) {
+        debug_assert!(self.start <= self.end);
+        while self.chunks.len() > 1 {
+            let first = self.chunks[0].len() as u64;
+            let next = self.start + first;
+            let is_in_backlog = self.end - next < self.limit as u64;
+            if is_in_backlog || self.pins.values().any(|pin| next > *pin) {
+                break;
+            }
+            self.start += first;
+            self.held -= self.chunks.pop_front().map_or(0, |chunk| occupied(chunk.capacity()));
+            let gone = self.replica_only.partition_point(|range| range.end <= next);
+            self.replica_only.drain(..gone);
+        }
+        // Without pins, the log exceeds its limit by up to a chunk at each end. The memory beyond
+        // that is held for readers, and must not cause evictions.
+        self.pinned.set(self.held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
+    }
+}
