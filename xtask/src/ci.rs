@@ -504,7 +504,7 @@ fn interleavings(tally: &mut Tally) -> Result<()> {
 /// Modules that hold unsafe code, by crate.
 const UNSAFE_PARTS: &[(&str, &[&str])] = &[
     ("ochre-types", &["table::bucket::", "table::prefetch::", "popcount::"]),
-    ("ochre-base", &["word_lock::"]),
+    ("ochre-base", &["word_lock::", "log_buffer::"]),
 ];
 
 /// Safe modules that exercise the unsafe ones.

@@ -1,4 +1,4 @@
-//! Shuttle tests that explore the interleavings of the shard lock and of event loop hand-off.
+//! Shuttle tests that explore the interleavings of the shard lock, the log buffer and event loop hand-off.
 //!
 //! Run with `cargo test -p ochre-base --features shuttle --test shuttle`.
 #![cfg(feature = "shuttle")]
@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_base::hand_off::HandOffSlot;
+use ochre_base::log_buffer::LogBuffer;
 use ochre_base::word_lock::Mutex;
 use shuttle::sync::atomic::{AtomicBool, Ordering};
 
@@ -90,5 +91,42 @@ fn a_parked_value_has_one_owner_at_a_time() {
             assert_eq!(steps, (0..=STEPS).collect::<Vec<_>>());
         },
         5_000,
+    );
+}
+
+/// The owner drains, closes and opens with another tag, while writers stop at any step.
+#[test]
+fn the_log_buffer_has_each_record_whole_and_under_its_tag() {
+    shuttle::check_random(
+        || {
+            let mut buffer = LogBuffer::new(6);
+            let writers = [(1, 10), (1, 11), (2, 20)].map(|(tag, id)| {
+                let mut writer = buffer.writer();
+                let copy = move |bytes: &mut [u8]| {
+                    shuttle::thread::yield_now();
+                    bytes.fill(id);
+                };
+                shuttle::thread::spawn(move || {
+                    (id, Vec::from_iter((0..4).filter_map(|_| writer.append(tag, 2, copy))))
+                })
+            });
+
+            let mut log = Vec::new();
+            for tag in [1, 2, 1] {
+                log.push(0);
+                buffer.skip(1);
+                buffer.open(tag.into());
+
+                let start = log.len();
+                log.extend_from_slice(buffer.drain());
+                log.extend_from_slice(buffer.close());
+                assert!(log[start..].iter().all(|id| id / 10 == tag), "{log:?}");
+            }
+
+            for (id, ends) in writers.map(|it| it.join().unwrap()) {
+                assert!(ends.iter().all(|end| log[..*end as usize].ends_with(&[id, id])));
+            }
+        },
+        20_000,
     );
 }

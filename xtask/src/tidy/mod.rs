@@ -109,6 +109,7 @@ const EDGES: &[(&str, &[&str])] = &[
 
 /// Files that may hold unsafe code.
 const UNSAFE: &[&str] = &[
+    "crates/base/src/log_buffer.rs",
     "crates/base/src/word_lock.rs",
     "crates/script/src/luau/mod.rs",
     "crates/script/src/luau/numbers.rs",

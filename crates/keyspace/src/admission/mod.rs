@@ -40,6 +40,7 @@ mod tests;
 use std::sync::Arc;
 
 use ochre_base::lock_waits::Spinning;
+use ochre_base::padded::CachePadded;
 use ochre_base::pool;
 use ochre_base::token::{self, Phase};
 
@@ -113,16 +114,11 @@ impl From<Obstacle> for Refusal {
     }
 }
 
-/// An atomic word on a cache line of its own.
-#[repr(align(128))]
-#[derive(Debug, Default)]
-struct Padded(AtomicU64);
-
 /// The state of admission that all runners share.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    version: Padded,
-    exclusive: Padded,
+    version: CachePadded<AtomicU64>,
+    exclusive: CachePadded<AtomicU64>,
     /// Number of running commands with the [`ANNOUNCED`] bit.
     slow: AtomicUsize,
     /// The runners' shared states. A slot that no [`Runner`] refers to is free.
@@ -134,8 +130,8 @@ impl Default for Admission {
     fn default() -> Self {
         Self {
             // Version 0 in a slot means that its runner is outside.
-            version: Padded(AtomicU64::new(1)),
-            exclusive: Padded::default(),
+            version: CachePadded(AtomicU64::new(1)),
+            exclusive: CachePadded::default(),
             slow: AtomicUsize::new(0),
             slots: Mutex::default(),
             queue: Arc::default(),

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::num::{I64_TEXT_MAX, format_i64};
 
-use super::{Effects, Mark, ReadError};
+use super::effects::{EXEC, MULTI, write_bulk};
+use super::{Effects, Mark, ReadError, SELECT};
 use crate::shard::DbIndex;
 
 /// Maximum bytes of a chunk that holds more than one record: large enough to amortise its
@@ -18,13 +18,11 @@ pub(super) const CHUNK_MIN: usize = 4 * 1024;
 /// The size from which [`super::ReplicationLog::largest_record`] counts a record, in bytes.
 pub(super) const LARGE_RECORD: u64 = 4096;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// See [`super::ReplicationLog::appended`].
-    pub(super) appended: Arc<AtomicU64>,
-    pub(super) chunks: VecDeque<Vec<u8>>,
+    chunks: VecDeque<Vec<u8>>,
     /// The memory that the chunks occupy, in bytes.
-    pub(super) held: usize,
+    held: usize,
     /// Offset of the first byte held.
     pub(super) start: u64,
     /// Offset after the last byte.
@@ -32,7 +30,7 @@ pub(super) struct Backlog {
     /// Offset after the last record that has changed data, since the log was restarted or off.
     pub(super) last_write: Option<u64>,
     /// The large records that no larger one has followed, oldest first.
-    pub(super) largest: VecDeque<Range<u64>>,
+    largest: VecDeque<Range<u64>>,
     /// See [`super::ReplicationLog::take_idle`].
     pub(super) idle: u64,
     /// Backlog size limit in bytes.
@@ -48,10 +46,74 @@ pub(super) struct Backlog {
     /// The log mirrors a primary's stream.
     pub(super) follows: bool,
     /// The bytes beyond the limit, which readers have pinned.
-    pub(super) pinned: Uncounted,
+    pinned: Uncounted,
 }
 
 impl Backlog {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, ..Self::default() }
+    }
+
+    /// Appends all of `effects` as one record, with the SELECTs that it needs.
+    pub(super) fn write_record(&mut self, effects: &mut Effects) {
+        let start = self.end;
+        let is_transaction = effects.is_transaction();
+        let mut needs_multi = is_transaction;
+
+        effects.consume(|db, bytes| {
+            self.select(db);
+            if std::mem::take(&mut needs_multi) {
+                self.write(MULTI);
+            }
+            self.write(bytes);
+        });
+        if is_transaction {
+            self.write(EXEC);
+        }
+
+        self.note(effects, start);
+        if !effects.changes_data {
+            self.idle += effects.bytes.len() as u64;
+        }
+        self.trim();
+    }
+
+    fn select(&mut self, db: DbIndex) {
+        if self.selected.replace(db) != Some(db) {
+            let mut text = Vec::with_capacity(64);
+            text.extend_from_slice(SELECT);
+            write_bulk(&mut text, format_i64(db.into(), &mut [0; I64_TEXT_MAX]));
+            self.write(&text);
+        }
+    }
+
+    /// Appends the records from the log buffer, which all change data.
+    #[inline]
+    pub(super) fn write_buffered(&mut self, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.write_in_pieces(bytes);
+            self.last_write = Some(self.end);
+        }
+    }
+
+    /// Appends many small records. Unlike one large record, they need not leave the backlog together.
+    pub(super) fn write_in_pieces(&mut self, bytes: &[u8]) {
+        let (first, rest) = bytes.split_at(self.room().min(bytes.len()));
+        self.write(first);
+        for piece in rest.chunks(self.chunk_size()) {
+            self.write(piece);
+        }
+        self.trim();
+    }
+
+    /// Bytes that the last chunk can still take.
+    fn room(&self) -> usize {
+        // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
+        let room =
+            |last: &Vec<u8>| last.capacity().min(self.chunk_size()).saturating_sub(last.len());
+        self.chunks.back().map_or(0, room)
+    }
+
     /// Remembers whether the newest record, which begins at `start`, changes data or belongs to a
     /// mass deletion.
     #[inline]
@@ -137,24 +199,20 @@ impl Backlog {
         self.pinned.set(0);
     }
 
-    pub(super) fn chunk_size(&self) -> usize {
+    fn chunk_size(&self) -> usize {
         (self.limit / 4).clamp(CHUNK_MIN, CHUNK)
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
-        let appended = self.appended.load(Ordering::Relaxed) + bytes.len() as u64;
-        self.appended.store(appended, Ordering::Release);
 
-        // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
-        let size = self.chunk_size();
-        if let Some(last) = self.chunks.back_mut()
-            && last.len() + bytes.len() <= last.capacity().min(size)
+        if bytes.len() <= self.room()
+            && let Some(last) = self.chunks.back_mut()
         {
             last.extend_from_slice(bytes);
             return;
         }
-        let mut chunk = Vec::with_capacity(size.max(bytes.len()));
+        let mut chunk = Vec::with_capacity(self.chunk_size().max(bytes.len()));
         chunk.extend_from_slice(bytes);
         self.held += occupied(chunk.capacity());
         self.chunks.push_back(chunk);

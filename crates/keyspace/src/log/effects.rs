@@ -1,12 +1,18 @@
 //! The effects of one command, encoded for the log.
 
+use ochre_base::log_buffer::Writer;
 use ochre_base::num::{I64_TEXT_MAX, push_header};
 
+use super::backlog::LARGE_RECORD;
 use super::{ReplicationLog, recycle};
 use crate::record::RecordBytes;
 use crate::shard::DbIndex;
 
+pub(super) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+pub(super) const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
 /// Effects of one command, transaction or script, in order; built without a lock and appended once.
+/// A value may be reused, but only with the same log.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub(super) bytes: RecordBytes,
@@ -15,12 +21,14 @@ pub struct Effects {
     /// The indexes of the effects that delete an expired key or field, in ascending order.
     expirations: Vec<usize>,
     /// At least one effect is a write; expirations alone need no MULTI.
-    pub(super) done: bool,
+    done: bool,
     /// Whether the effects change data. Messages such as PUBLISH do not.
     pub changes_data: bool,
     /// The ID of the mass deletion that these effects belong to, so that its bytes can be found in
     /// the AOF.
     pub mark: Option<u64>,
+    /// The handle for the log buffer. A thread reuses its effects, so it gets one only once.
+    pub(super) writer: Option<Writer>,
 }
 
 impl Effects {
@@ -137,6 +145,45 @@ impl Effects {
         self.done = false;
         self.changes_data = false;
         self.mark = None;
+    }
+
+    /// Whether the record needs MULTI and EXEC.
+    #[inline]
+    pub(super) fn is_transaction(&self) -> bool {
+        self.len() > 1 && self.done
+    }
+
+    /// The database of an ordinary record, of which the backlog need remember nothing: a small write
+    /// to one database. `None` for any other record.
+    #[inline]
+    pub(super) fn ordinary_db(&self) -> Option<DbIndex> {
+        let (&(_, db), others) = self.ends.split_first()?;
+        let is_ordinary = self.changes_data
+            && self.mark.is_none()
+            && self.bytes() < LARGE_RECORD as usize
+            && others.iter().all(|(_, other)| *other == db);
+        is_ordinary.then_some(db)
+    }
+
+    /// Appends an ordinary record to the log buffer, if that takes it. Returns the LSN after it.
+    #[inline]
+    pub(super) fn append_to_buffer(&mut self) -> Option<u64> {
+        let db = self.ordinary_db()?.into();
+        let is_transaction = self.is_transaction();
+        let writer = self.writer.as_mut()?;
+        let commands = &self.bytes.last[..];
+        debug_assert_eq!(commands.len(), self.bytes.len(), "a small record has one chunk");
+
+        if !is_transaction {
+            return writer.append(db, commands.len() as u32, |to| to.copy_from_slice(commands));
+        }
+
+        let exec_at = MULTI.len() + commands.len();
+        writer.append(db, (exec_at + EXEC.len()) as u32, |to| {
+            to[..MULTI.len()].copy_from_slice(MULTI);
+            to[MULTI.len()..exec_at].copy_from_slice(commands);
+            to[exec_at..].copy_from_slice(EXEC);
+        })
     }
 
     /// Passes each effect's database and bytes to `each`. [`Effects::clear`] must follow.

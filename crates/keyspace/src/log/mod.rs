@@ -9,6 +9,11 @@
 //! replicas, migration, tests) hold an offset and ask for the bytes after it. While there is no
 //! reader the log is off, and a write costs one relaxed load.
 //!
+//! **Ordinary writes take no lock.** They go through the log buffer ([`ochre_base::log_buffer`]), and a
+//! reader first drains that into the backlog. The log's end is the reserved one, so a reader may wait for a
+//! copy. Any other change holds the mutex and closes the buffer: another database, a large record, a
+//! message, a change of the mode. The next ordinary write opens it again.
+//!
 //! **On a replica** the log holds the primary's stream verbatim, so offsets match the primary's for
 //! all readers and sub-replicas. Such a log *follows*: local effects are ignored, and only
 //! [`ReplicationLog::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
@@ -23,21 +28,21 @@
 mod backlog;
 mod effects;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use ochre_base::memory::Uncounted;
-use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::log_buffer::{Head, LogBuffer};
+use ochre_base::padded::CachePadded;
 
 use self::backlog::Backlog;
 pub use self::effects::Effects;
-use self::effects::write_bulk;
 use crate::record::RecordBytes;
 use crate::shard::DbIndex;
-use crate::sync::{Mutex, lock};
+use crate::sync::{Mutex, MutexGuard, lock};
 
+/// Size of the log buffer, in bytes. Writers take the mutex each time that it is full.
+const LOG_BUFFER: usize = 64 * 1024;
 /// Minimum backlog size, as in Redis and Valkey.
 const LIMIT_MIN: usize = 16 * 1024;
 /// Maximum bytes that a buffer keeps between two records.
@@ -76,8 +81,30 @@ pub struct ReplicationLog {
     on: AtomicBool,
     /// Server-initiated deletions are logged as UNLINK: see [`ReplicationLog::deletion`].
     unlinks: AtomicBool,
-    appended: Arc<AtomicU64>,
-    backlog: Mutex<Backlog>,
+    head: Arc<Head>,
+    /// The offset minus the LSN, wrapping. It changes only when the log restarts.
+    offset_shift: AtomicU64,
+    state: CachePadded<Mutex<State>>,
+}
+
+/// The log is the backlog, followed by the undrained bytes of the buffer.
+#[derive(Debug)]
+struct State {
+    backlog: Backlog,
+    buffer: LogBuffer,
+}
+
+impl State {
+    /// Closes the buffer, and changes the backlog. Returns the new end offset.
+    #[inline]
+    fn change(&mut self, change: impl FnOnce(&mut Backlog)) -> u64 {
+        self.backlog.write_buffered(self.buffer.close());
+
+        let before = self.backlog.end;
+        change(&mut self.backlog);
+        self.buffer.skip(self.backlog.end - before);
+        self.backlog.end
+    }
 }
 
 /// The reason a log read failed.
@@ -92,29 +119,29 @@ pub enum ReadError {
 impl ReplicationLog {
     /// Creates a disabled log with a backlog of `limit` bytes (at least 16 KB).
     pub fn new(limit: usize) -> Self {
-        let appended = Arc::new(AtomicU64::new(1));
+        let buffer = LogBuffer::new(LOG_BUFFER);
+        let backlog = Backlog::new(limit.max(LIMIT_MIN));
         Self {
-            appended: Arc::clone(&appended),
             on: AtomicBool::new(false),
             unlinks: AtomicBool::new(false),
-            backlog: Mutex::new(Backlog {
-                appended,
-                chunks: VecDeque::new(),
-                held: 0,
-                start: 0,
-                end: 0,
-                last_write: None,
-                largest: VecDeque::new(),
-                idle: 0,
-                limit: limit.max(LIMIT_MIN),
-                selected: None,
-                pins: BTreeMap::new(),
-                replica_only: VecDeque::new(),
-                marks: Vec::new(),
-                follows: false,
-                pinned: Uncounted::default(),
-            }),
+            head: buffer.head(),
+            offset_shift: AtomicU64::new(0),
+            state: CachePadded(Mutex::new(State { backlog, buffer })),
         }
+    }
+
+    /// Takes the mutex. The backlog may lack the newest records.
+    #[inline]
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// Takes the mutex, and gives the backlog all records that were reserved before this call.
+    fn drained(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state();
+        let State { backlog, buffer } = &mut *state;
+        backlog.write_buffered(buffer.drain());
+        state
     }
 
     /// The command logged for an expired or evicted key: DEL or UNLINK.
@@ -135,73 +162,80 @@ impl ReplicationLog {
 
     /// Whether the log is active, with either local effects or a primary's stream.
     pub fn is_kept(&self) -> bool {
-        self.is_on() || lock(&self.backlog).follows
+        self.is_on() || self.state().backlog.follows
     }
 
     /// Whether the log mirrors a primary's stream.
     pub fn follows(&self) -> bool {
-        lock(&self.backlog).follows
+        self.state().backlog.follows
     }
 
     /// Turns the log on, unless it mirrors a primary. The caller holds all shard locks, so that no
     /// command is partly logged.
     pub fn turn_on(&self) {
-        let mut backlog = lock(&self.backlog);
-        if !backlog.follows {
-            backlog.selected = None;
-            self.on.store(true, Ordering::Relaxed);
-        }
+        self.state().change(|backlog| {
+            if !backlog.follows {
+                backlog.selected = None;
+                self.on.store(true, Ordering::Relaxed);
+            }
+        });
     }
 
     /// Turns the log off. The caller holds all shard locks. Later effects are not logged, so
     /// offsets from before and after must not be compared.
     pub fn turn_off(&self) {
-        lock(&self.backlog).last_write = None;
+        self.state().change(|backlog| backlog.last_write = None);
         self.on.store(false, Ordering::Relaxed);
     }
 
     /// Frees the backlog of a log that has no readers left.
     pub fn free(&self) {
         self.turn_off();
-        let mut backlog = lock(&self.backlog);
-        backlog.start = backlog.end;
-        backlog.drop_chunks();
+        let mut state = self.state();
+        state.change(|backlog| {
+            backlog.start = backlog.end;
+            backlog.drop_chunks();
+        });
+        state.buffer.shrink();
     }
 
     /// Switches to mirroring a primary's stream and returns the end offset. The caller holds all
     /// shard locks.
     pub fn follow(&self) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        backlog.follows = true;
-        self.on.store(false, Ordering::Relaxed);
-        backlog.end
+        self.state().change(|backlog| {
+            backlog.follows = true;
+            self.on.store(false, Ordering::Relaxed);
+        })
     }
 
     /// Switches back to logging local effects and returns the end offset. The caller holds all
     /// shard locks.
     pub fn lead(&self) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        backlog.follows = false;
-        backlog.selected = None;
-        self.on.store(true, Ordering::Relaxed);
-        backlog.end
+        self.state().change(|backlog| {
+            backlog.follows = false;
+            backlog.selected = None;
+            self.on.store(true, Ordering::Relaxed);
+        })
     }
 
     /// Like [`ReplicationLog::lead`], and makes `args` the first command after the primary's stream.
     /// Returns the offset after it.
     pub fn lead_with(&self, args: &[&[u8]]) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        backlog.follows = false;
-        backlog.selected = None;
-        backlog.write_control(args);
-        self.on.store(true, Ordering::Relaxed);
-        backlog.end
+        self.state().change(|backlog| {
+            backlog.follows = false;
+            backlog.selected = None;
+            backlog.write_control(args);
+            self.on.store(true, Ordering::Relaxed);
+        })
     }
 
     /// Discards the backlog and restarts at `offset` with database `selected`. The caller holds all
     /// shard locks and must reset existing readers.
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
-        let mut backlog = lock(&self.backlog);
+        let State { backlog, buffer } = &mut *self.state();
+        buffer.close();
+        self.offset_shift.store(offset.wrapping_sub(self.head.reserved()), Ordering::Release);
+
         backlog.drop_chunks();
         backlog.replica_only.clear();
         backlog.marks.clear();
@@ -213,70 +247,69 @@ impl ReplicationLog {
 
     /// Restores the backlog after the log was restarted. `bytes` end at the log's current offset.
     pub fn restore_backlog(&self, bytes: &[u8]) {
-        let mut backlog = lock(&self.backlog);
-        debug_assert_eq!(backlog.start, backlog.end);
-        let Some(start) = backlog.end.checked_sub(bytes.len() as u64) else { return };
-        backlog.start = start;
-        backlog.end = start;
-        for chunk in bytes.chunks(backlog.chunk_size()) {
-            backlog.write(chunk);
-        }
-        backlog.trim();
+        self.state().change(|backlog| {
+            debug_assert_eq!(backlog.start, backlog.end);
+            let Some(start) = backlog.end.checked_sub(bytes.len() as u64) else { return };
+            backlog.start = start;
+            backlog.end = start;
+            backlog.write_in_pieces(bytes);
+        });
     }
 
     /// Appends bytes from the primary, after which database `selected` is current. The caller holds
     /// the locks of any shards they changed. Ignored unless the log mirrors a primary. `effects` only
     /// describes the bytes. The caller clears both afterwards.
     pub fn append_raw(&self, bytes: &mut RecordBytes, selected: DbIndex, effects: &Effects) {
-        let mut backlog = lock(&self.backlog);
-        if backlog.follows {
-            let start = backlog.end;
-            bytes.consume(|chunk| backlog.write(chunk));
-            backlog.note(effects, start);
-            if !effects.changes_data && !bytes.last.starts_with(SELECT) {
-                backlog.idle += bytes.len() as u64;
+        self.state().change(|backlog| {
+            if backlog.follows {
+                let start = backlog.end;
+                bytes.consume(|chunk| backlog.write(chunk));
+                backlog.note(effects, start);
+                if !effects.changes_data && !bytes.last.starts_with(SELECT) {
+                    backlog.idle += bytes.len() as u64;
+                }
+                backlog.selected = Some(selected);
+                backlog.trim();
             }
-            backlog.selected = Some(selected);
-            backlog.trim();
-        }
+        });
     }
 
     /// Appends a command that changes no data and runs in any database: PING, REPLCONF. Returns the
     /// new end offset.
     pub fn append_control(&self, args: &[&[u8]]) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        if self.is_on() {
-            backlog.write_control(args);
-        }
-        backlog.end
+        self.state().change(|backlog| {
+            if self.is_on() {
+                backlog.write_control(args);
+            }
+        })
     }
 
     /// Appends an encoded command that the AOF must omit, because a replay would change the
     /// cluster's state. `is_relayed` means that it comes from this server's primary. Returns the
     /// new end offset.
     pub fn append_for_replicas(&self, command: &[u8], is_relayed: bool) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        let is_accepted = if is_relayed { backlog.follows } else { self.is_on() };
-        if is_accepted {
-            let start = backlog.end;
-            backlog.replica_only.push_back(start..start + command.len() as u64);
-            backlog.write(command);
-            backlog.trim();
-        }
-        backlog.end
+        self.state().change(|backlog| {
+            let is_accepted = if is_relayed { backlog.follows } else { self.is_on() };
+            if is_accepted {
+                let start = backlog.end;
+                backlog.replica_only.push_back(start..start + command.len() as u64);
+                backlog.write(command);
+                backlog.trim();
+            }
+        })
     }
 
     /// Retains bytes from `offset` on for a reader, regardless of the limit. Replaces the reader's
     /// previous pin.
     pub fn pin(&self, reader: u64, offset: u64) {
-        let mut backlog = lock(&self.backlog);
+        let backlog = &mut self.state().backlog;
         backlog.pins.insert(reader, offset);
         backlog.trim();
     }
 
     /// Pins `offset` for a reader if it is within the backlog; otherwise returns false.
     pub fn pin_if_held(&self, reader: u64, offset: u64) -> bool {
-        let mut backlog = lock(&self.backlog);
+        let backlog = &mut self.drained().backlog;
         let held = (backlog.start..=backlog.end).contains(&offset);
         if held {
             backlog.pins.insert(reader, offset);
@@ -286,14 +319,14 @@ impl ReplicationLog {
 
     /// Releases a reader's pin.
     pub fn unpin(&self, reader: u64) {
-        let mut backlog = lock(&self.backlog);
+        let backlog = &mut self.state().backlog;
         backlog.pins.remove(&reader);
         backlog.trim();
     }
 
     /// Offset after the last byte, and the database that is selected there.
     pub fn position(&self) -> (u64, DbIndex) {
-        let backlog = lock(&self.backlog);
+        let backlog = &self.drained().backlog;
         (backlog.end, backlog.selected.unwrap_or(0))
     }
 
@@ -301,98 +334,101 @@ impl ReplicationLog {
     /// and the next record starts with SELECT. On a replica, the reader must select the returned
     /// database itself. No write may run meanwhile.
     pub fn begin_reader(&self) -> (u64, DbIndex) {
-        let mut backlog = lock(&self.backlog);
-        if backlog.follows {
-            return (backlog.end, backlog.selected.unwrap_or(0));
-        }
-        backlog.selected = None;
-        (backlog.end, 0)
+        let mut state = self.state();
+        let end =
+            state.change(|backlog| backlog.selected = backlog.selected.filter(|_| backlog.follows));
+        (end, state.backlog.selected.unwrap_or(0))
     }
 
     /// Appends one record: all of `effects`, wrapped as a transaction when there are several. The
     /// caller holds the locks of the shards it changed, and clears `effects` afterwards. Returns the
     /// offset after the record.
     pub fn append(&self, effects: &mut Effects) -> u64 {
-        let mut backlog = lock(&self.backlog);
-        if backlog.follows {
-            return backlog.end;
+        debug_assert!(effects.writer.as_ref().is_none_or(|it| it.belongs_to(&self.head)));
+        match effects.append_to_buffer() {
+            Some(lsn) => self.offset_of(lsn),
+            None => self.append_under_mutex(effects),
+        }
+    }
+
+    /// The offset of an LSN. The caller keeps the log from restarting.
+    #[inline]
+    fn offset_of(&self, lsn: u64) -> u64 {
+        lsn.wrapping_add(self.offset_shift.load(Ordering::Relaxed))
+    }
+
+    #[inline(never)]
+    fn append_under_mutex(&self, effects: &mut Effects) -> u64 {
+        let mut state = self.state();
+        if state.backlog.follows {
+            return state.backlog.end;
+        }
+        // All writers meet a full buffer together, and the first one has made room.
+        if let Some(lsn) = effects.append_to_buffer() {
+            return self.offset_of(lsn);
         }
 
-        let wrap = effects.len() > 1 && effects.done;
-        let start = backlog.end;
-        let mut needs_multi = wrap;
-        effects.consume(|db, bytes| {
-            if backlog.selected != Some(db) {
-                let mut text = Vec::with_capacity(32);
-                let mut number = [0; I64_TEXT_MAX];
-                let index = format_i64(i64::from(db), &mut number);
-                text.extend_from_slice(SELECT);
-                write_bulk(&mut text, index);
-                backlog.write(&text);
-                backlog.selected = Some(db);
-            }
-            if std::mem::take(&mut needs_multi) {
-                backlog.write(b"*1\r\n$5\r\nMULTI\r\n");
-            }
-            backlog.write(bytes);
-        });
-        if wrap {
-            backlog.write(b"*1\r\n$4\r\nEXEC\r\n");
+        // Writers that take turns between databases would only open the buffer to close it.
+        let steady_db = effects.ordinary_db().filter(|db| state.backlog.selected == Some(*db));
+        let end = state.change(|backlog| backlog.write_record(effects));
+        if let Some(db) = steady_db {
+            state.buffer.open(db.into());
+            effects.writer.get_or_insert_with(|| state.buffer.writer());
         }
-
-        backlog.note(effects, start);
-        if !effects.changes_data {
-            backlog.idle += effects.bytes.len() as u64;
-        }
-        backlog.trim();
-        backlog.end
+        end
     }
 
     /// Sets the backlog size (at least 16 KB). The next append trims any excess.
     pub fn set_limit(&self, limit: usize) {
-        lock(&self.backlog).limit = limit.max(LIMIT_MIN);
+        self.state().backlog.limit = limit.max(LIMIT_MIN);
     }
 
     /// The backlog size limit in bytes.
     pub fn limit(&self) -> usize {
-        lock(&self.backlog).limit
+        self.state().backlog.limit
     }
 
-    /// Offset after the last byte.
+    /// Offset after the last reserved byte. Takes no lock.
     pub fn end(&self) -> u64 {
-        lock(&self.backlog).end
+        loop {
+            let shift = self.offset_shift.load(Ordering::Acquire);
+            let lsn = self.head.reserved();
+            if shift == self.offset_shift.load(Ordering::Relaxed) {
+                return lsn.wrapping_add(shift);
+            }
+        }
     }
 
     /// The log sequence number (LSN): 1, plus all bytes that this process has appended. Unlike an
     /// offset it never goes back, and it is read without the lock.
     #[inline]
     pub fn appended(&self) -> u64 {
-        self.appended.load(Ordering::Acquire)
+        1 + self.head.reserved()
     }
 
     /// Offset after the last record that has changed data; `None` if none has since the log began.
     pub fn last_write(&self) -> Option<u64> {
-        lock(&self.backlog).last_write
+        self.drained().backlog.last_write
     }
 
     /// Number of bytes logged for PINGs and messages since the last call.
     pub fn take_idle(&self) -> u64 {
-        std::mem::take(&mut lock(&self.backlog).idle)
+        std::mem::take(&mut self.state().backlog.idle)
     }
 
     /// The size of the largest record in the backlog, in bytes; 0 if all are below 4 KB.
     pub fn largest_record(&self) -> u64 {
-        lock(&self.backlog).largest_record()
+        self.state().backlog.largest_record()
     }
 
     /// Offset of the first byte still held.
     pub fn start(&self) -> u64 {
-        lock(&self.backlog).start
+        self.drained().backlog.start
     }
 
     /// Appends up to about `max` bytes from `offset` to `out`. Returns the next offset to read.
     pub fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
-        lock(&self.backlog).read(offset, max, out)
+        self.drained().backlog.read(offset, max, out)
     }
 
     /// Reads all bytes from `offset` on, except the commands that only replicas receive. Appends the
@@ -403,7 +439,7 @@ impl ReplicationLog {
         max: usize,
         out: &mut Vec<u8>,
     ) -> Result<AofRead, ReadError> {
-        let mut backlog = lock(&self.backlog);
+        let backlog = &mut self.drained().backlog;
         backlog.marks.retain(|(_, record)| record.start >= offset);
         let first = backlog.replica_only.partition_point(|range| range.start < offset);
         let omitted = backlog.replica_only.range(first..);

@@ -55,7 +55,9 @@ fn the_aof_skips_what_only_replicas_receive() {
     log.append_for_replicas(b"12", true);
     log.append_raw(&mut b"ab"[..].into(), 0, &Effects::default());
     log.append_for_replicas(b"34", true);
-    log.append_raw(&mut b"cd"[..].into(), 0, &Effects { mark: Some(7), ..Effects::default() });
+    let mut marked = Effects::default();
+    marked.mark = Some(7);
+    log.append_raw(&mut b"cd"[..].into(), 0, &marked);
     log.append_for_replicas(b"56", true);
     assert_eq!(read_all(&log), "12ab34cd56");
     for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
@@ -72,7 +74,7 @@ fn the_aof_skips_what_only_replicas_receive() {
     for _ in 0..3 {
         log.append_raw(&mut [0; LIMIT_MIN][..].into(), 0, &Effects::default());
     }
-    assert!(lock(&log.backlog).replica_only.is_empty());
+    assert!(log.state().backlog.replica_only.is_empty());
 }
 
 fn read_all(log: &ReplicationLog) -> String {
@@ -181,4 +183,67 @@ fn bytes_before_a_readers_pin_are_dropped() {
     assert_eq!(log.start(), 0);
     log.pin(1, log.end());
     assert!(log.end() - log.start() <= (LIMIT_MIN + 2 * CHUNK_MIN) as u64);
+}
+
+/// Fills `effects` with a record of any kind. Most are ordinary.
+fn fill_at_random(effects: &mut Effects, seed: u64) {
+    let mut rng = ochre_base::rng::Rng::new(seed);
+    effects.clear();
+    for _ in 0..1 + rng.below(5) / 3 {
+        let db = DbIndex::from(rng.below(2000) == 0);
+        match rng.below(2000) {
+            0 => effects.push_message(db, ["PUBLISH", "a", "b"].iter()),
+            1 => effects.push(db, ["SET", "large", &"v".repeat(5000)].iter()),
+            2..200 => effects.push_expiration(db, &[b"DEL", b"k"]),
+            _ => effects.push(db, ["SET", &seed.to_string(), &"v".repeat(100)].iter()),
+        }
+    }
+}
+
+/// The model is a backlog that gets the same records one by one, in the order of their offsets.
+#[test]
+fn concurrent_writers_make_the_stream_of_one_writer() {
+    let log = ReplicationLog::new(0);
+    log.restart_at(1000, None);
+    log.turn_on();
+    log.pin(1, 1000);
+
+    let write = |first: u64| {
+        let mut effects = Effects::default();
+        Vec::from_iter((first..first + 20_000).map(|seed| {
+            fill_at_random(&mut effects, seed);
+            (log.append(&mut effects), seed)
+        }))
+    };
+
+    let mut stream = Vec::new();
+    let mut read = || {
+        let end = log.end();
+        let reached = log.read(1000 + stream.len() as u64, usize::MAX, &mut stream).unwrap();
+        assert!(reached >= end, "a reader gets all that was reserved");
+        log.pin(1, reached);
+    };
+
+    let mut records = std::thread::scope(|scope| {
+        let writers = [0, 1 << 20, 2 << 20].map(|first| scope.spawn(move || write(first)));
+        while !writers.iter().all(|writer| writer.is_finished()) {
+            read();
+        }
+        writers.map(|writer| writer.join().unwrap()).concat()
+    });
+    read();
+    records.sort_unstable();
+
+    let mut model = Backlog::new(usize::MAX);
+    let mut effects = Effects::default();
+    for (end, seed) in records {
+        fill_at_random(&mut effects, seed);
+        model.write_record(&mut effects);
+        assert_eq!(1000 + model.end, end);
+    }
+
+    let mut expected = Vec::new();
+    model.read(0, usize::MAX, &mut expected).unwrap();
+    assert!(stream == expected);
+    assert_eq!(log.last_write(), model.last_write.map(|offset| 1000 + offset));
 }
