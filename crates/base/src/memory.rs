@@ -9,6 +9,9 @@
 //! the last slot share one, with atomic adds. A block freed by a different thread can make
 //! individual counters negative; only the sum is meaningful.
 //!
+//! A command must not read the counters of all threads. So each thread moves its part of [`counted`] to
+//! one total in steps, like Linux's `percpu_counter`, and a [`Gauge`] sums the rests only now and then.
+//!
 //! **Owners.** `maxmemory` limits [`counted`], which is the data. Two kinds of memory stay out of it:
 //!
 //! - All that a thread allocates during a [`Working`] span belongs to that work. The rest that
@@ -23,13 +26,21 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use ochre_os::process::Local;
 use ochre_os::simulation::{PROCESSES_MAX, charged_process};
 
+use crate::clock::Millis;
+use crate::padded::CachePadded;
+
 /// Number of per-thread counters, more than a server has threads. The last counter is shared.
 const SLOTS: usize = 128;
+/// The largest step, in bytes.
+const STEP_MAX: usize = 64 << 10;
+/// Number of steps in a small `maxmemory`.
+const STEPS: usize = 8192;
 
 #[repr(align(128))]
 struct Slot {
     used: AtomicI64,
     uncounted: AtomicI64,
+    /// The part of [`counted`] that is not in [`TOTAL`].
     counted: AtomicI64,
 }
 
@@ -42,6 +53,9 @@ impl Slot {
 static COUNTERS: [Slot; SLOTS] = [const { Slot::new() }; SLOTS];
 /// The counters of simulated processes. Only one of their threads runs at a time.
 static SIMULATED: [Slot; PROCESSES_MAX] = [const { Slot::new() }; PROCESSES_MAX];
+static TOTAL: CachePadded<AtomicI64> = CachePadded(AtomicI64::new(0));
+/// The size at which a thread moves its part to [`TOTAL`], in bytes.
+static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
@@ -92,8 +106,23 @@ fn change(counter: fn(&Slot) -> &AtomicI64, delta: i64) {
 fn count(delta: i64) {
     match HELD_BACK.get() {
         Some(held) if !is_outside_process() => HELD_BACK.set(Some(held + delta)),
-        _ => change(|slot| &slot.counted, delta),
+        _ => count_now(delta),
     }
+}
+
+#[inline]
+fn count_now(delta: i64) {
+    if charged_process().is_some() {
+        return change(|slot| &slot.counted, delta);
+    }
+
+    let index = slot();
+    let own = &COUNTERS[index].counted;
+    let mut rest = own.load(Ordering::Relaxed) + delta;
+    if rest.unsigned_abs() >= STEP.load(Ordering::Relaxed) as u64 || index == SLOTS - 1 {
+        TOTAL.fetch_add(std::mem::take(&mut rest), Ordering::Relaxed);
+    }
+    own.store(rest, Ordering::Relaxed);
 }
 
 /// Whether a simulated thread does the work of the kernel, whose memory is not its process's.
@@ -176,7 +205,7 @@ impl Drop for Working {
     #[inline]
     fn drop(&mut self) {
         if let Some(held) = HELD_BACK.replace(self.outer).filter(|held| *held != 0) {
-            change(|slot| &slot.counted, held);
+            count_now(held);
         }
     }
 }
@@ -247,27 +276,69 @@ impl Drop for Uncounted {
 }
 
 #[inline]
-fn sum(of: impl Fn(&Slot) -> i64) -> usize {
+fn sum(of: impl Fn(&Slot) -> i64) -> i64 {
     if let Some(process) = charged_process() {
-        return of(&SIMULATED[process]).max(0) as usize;
+        return of(&SIMULATED[process]);
     }
     let taken = NEXT.load(Ordering::Relaxed).min(SLOTS - 1);
-    (COUNTERS[..taken].iter().map(&of).sum::<i64>() + of(&COUNTERS[SLOTS - 1])).max(0) as usize
+    COUNTERS[..taken].iter().map(&of).sum::<i64>() + of(&COUNTERS[SLOTS - 1])
 }
 
 /// Bytes in use, over all threads. O(slots).
 pub fn used() -> usize {
-    sum(|slot| slot.used.load(Ordering::Relaxed))
+    sum(|slot| slot.used.load(Ordering::Relaxed)).max(0) as usize
 }
 
 /// Bytes of all [`Uncounted`] values. O(slots).
 pub fn uncounted() -> usize {
-    sum(|slot| slot.uncounted.load(Ordering::Relaxed))
+    sum(|slot| slot.uncounted.load(Ordering::Relaxed)).max(0) as usize
 }
 
 /// Bytes in use that count against `maxmemory`. O(slots).
 pub fn counted() -> usize {
-    sum(|slot| slot.counted.load(Ordering::Relaxed))
+    let total = if charged_process().is_some() { 0 } else { TOTAL.load(Ordering::Relaxed) };
+    (total + sum(|slot| slot.counted.load(Ordering::Relaxed))).max(0) as usize
+}
+
+/// Scales the steps to a `maxmemory` of `limit` bytes, or of 0 for none.
+pub fn set_limit(limit: usize) {
+    let step = if limit == 0 { STEP_MAX } else { (limit / STEPS).min(STEP_MAX) };
+    STEP.store(step, Ordering::Relaxed);
+}
+
+/// One thread's view of [`counted`], cheap enough for each command.
+///
+/// It has all of this thread's changes. Of each other thread it may lack two steps, for a millisecond.
+#[derive(Debug, Default)]
+pub struct Gauge {
+    /// The time, the total and the thread's slot at the last sum.
+    summed_at: (Millis, i64, usize),
+    /// The rests of the other threads.
+    others: i64,
+}
+
+impl Gauge {
+    /// Whether more than `limit` bytes count against `maxmemory`. `now_ms` is steady time.
+    #[inline]
+    pub fn exceeds(&mut self, limit: usize, now_ms: Millis) -> bool {
+        if charged_process().is_some() {
+            return counted() > limit;
+        }
+
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let total = TOTAL.load(Ordering::Relaxed);
+        if total + (SLOTS * STEP_MAX) as i64 <= limit {
+            return false;
+        }
+
+        let index = slot();
+        let own = COUNTERS[index].counted.load(Ordering::Relaxed);
+        if self.summed_at != (now_ms, total, index) {
+            self.summed_at = (now_ms, total, index);
+            self.others = sum(|slot| slot.counted.load(Ordering::Relaxed)) - own;
+        }
+        total + own + self.others > limit
+    }
 }
 
 /// Samples the current memory use for [`peak`], and returns it in bytes.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Now;
+use ochre_base::memory::Gauge;
 use ochre_base::token::Budget;
 use ochre_cluster::View;
 use ochre_command::data::{Data, Env};
@@ -49,6 +50,7 @@ pub struct Worker {
     pub(crate) is_abandoned: bool,
     /// State shared by commands: effects, random numbers, counters.
     pub work: PendingEffects,
+    memory: Gauge,
     /// The sampler for eviction.
     pub evictor: Evictor,
     /// The progress of active expiry.
@@ -197,6 +199,7 @@ impl Worker {
             needs_barrier: false,
             is_abandoned: false,
             work: PendingEffects::new(seed),
+            memory: Gauge::default(),
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
             expire: ExpireCycle::default(),
             field_round: FieldRound::default(),
@@ -477,6 +480,12 @@ impl Worker {
     #[inline]
     pub(crate) fn is_lane(&self) -> bool {
         self.runner.is_delegate()
+    }
+
+    /// Whether memory is above `maxmemory`, which must not be 0.
+    #[inline]
+    pub(crate) fn is_over_maxmemory(&mut self) -> bool {
+        self.memory.exceeds(self.runtime.maxmemory, self.now.steady_ms)
     }
 
     /// Begins the memory budget of the next command.

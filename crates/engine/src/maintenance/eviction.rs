@@ -34,13 +34,13 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         // A replica leaves eviction to its primary.
         return Ok(Room::Enough);
     }
-    if ochre_base::memory::counted() <= limit || engine.pause(worker.now.steady_ms) != Pause::Off {
+    if !worker.is_over_maxmemory() || engine.pause(worker.now.steady_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
         return Ok(Room::Enough);
     }
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
     if !evicts || worker.runtime.settings.import_mode {
-        return Ok(Room::Full);
+        return Ok(verdict_without_victim(limit));
     }
 
     let order = Order {
@@ -59,8 +59,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
                 Ok(Some(victim)) => victim,
-                Ok(None) if ochre_base::memory::counted() <= limit => break Ok(Room::Enough),
-                Ok(None) => break Ok(Room::Full),
+                Ok(None) => break Ok(verdict_without_victim(limit)),
                 Err(refusal) => break Err(refusal),
             };
 
@@ -77,7 +76,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         drop(working);
 
         evicted += 1;
-        if ochre_base::memory::counted() <= limit {
+        if !worker.is_over_maxmemory() {
             break Ok(Room::Enough);
         }
         // After the time budget the command proceeds, as in Redis while eviction makes progress.
@@ -88,6 +87,11 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
 
     engine.stats(worker.index).evicted_keys += evicted;
     room
+}
+
+/// Only the exact sum may refuse a write.
+fn verdict_without_victim(limit: usize) -> Room {
+    if ochre_base::memory::counted() <= limit { Room::Enough } else { Room::Full }
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited

@@ -44,6 +44,8 @@ const DETACHED_PAUSE: Duration = Duration::from_millis(1);
 /// The search state of one server.
 pub(crate) struct Search {
     catalog: RwLock<Arc<Catalog>>,
+    /// The catalog has an index. Each eviction asks that, and must not take the catalog's lock for it.
+    has_indexes: AtomicBool,
     shards: usize,
     /// The newest version of the catalog whose routes all shards have had.
     followed: AtomicU64,
@@ -62,6 +64,7 @@ impl Search {
     pub(crate) fn new(shards: &Shards) -> Self {
         Self {
             catalog: RwLock::default(),
+            has_indexes: AtomicBool::new(false),
             shards: shards.count(),
             followed: AtomicU64::new(0),
             is_building: AtomicBool::new(false),
@@ -94,6 +97,7 @@ impl Search {
         }
         self.cursors.drop_if(|name, _| !new.indexes.contains_key(name));
         self.dropped.lock().extend(dropped);
+        self.has_indexes.store(!new.indexes.is_empty(), SeqCst);
         *installed = Arc::new(new);
         result
     }
@@ -427,6 +431,9 @@ impl Service for Search {
     }
 
     fn expect_removal(&self, name: &[u8]) {
+        if !self.has_indexes.load(SeqCst) {
+            return;
+        }
         for index in self.catalog.read().covering(name) {
             let documents = index.gauges.documents.load(SeqCst).max(1);
             index.queue.expect_freeing(name, index.gauges.bytes.load(SeqCst) / documents);
