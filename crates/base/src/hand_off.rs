@@ -17,6 +17,7 @@ use std::sync::PoisonError;
 /// A slot in which an owner parks a value for a possible takeover. `T::default()` is the empty
 /// placeholder.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct HandOffSlot<T>(Mutex<State<T>>);
 
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
+use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
 use ochre_config::{Compat, Config};
@@ -130,7 +131,7 @@ pub struct Engine {
     pub(crate) mailboxes: Vec<Mailbox>,
     active_loops: AtomicUsize,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
-    stats: Vec<Mutex<LoopStats>>,
+    stats: Vec<CachePadded<Mutex<LoopStats>>>,
     /// The last figures of the allocator and the kernel for INFO, with their time in steady
     /// milliseconds.
     pub(crate) memory_facts: Mutex<Option<(i64, crate::host::MemoryFacts)>>,
@@ -250,7 +251,9 @@ impl Engine {
             default_budget: default_budget(&host.facts()),
             log,
             clients: Clients::default(),
-            stats: (0..loops).map(|index| Mutex::new(LoopStats::new(rows(index)))).collect(),
+            stats: (0..loops)
+                .map(|index| CachePadded(Mutex::new(LoopStats::new(rows(index)))))
+                .collect(),
             active_loops: 1.into(),
             registry,
             scripts: crate::state::scripts::ScriptEngine::new(loops),

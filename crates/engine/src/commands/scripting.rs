@@ -240,7 +240,12 @@ fn run(
     command: Words<'_>,
 ) -> HandlerResult {
     let script = &chunk.script;
-    script.used.store(cx.worker.now.unix_us, Ordering::Relaxed);
+    // All event loops share the script, so its time of use changes at most once a millisecond.
+    let now_us = cx.worker.now.unix_us;
+    if script.used.load(Ordering::Relaxed).abs_diff(now_us) >= 1000 {
+        script.used.store(now_us, Ordering::Relaxed);
+    }
+
     let call = Call {
         kind: Kind::Script,
         name: &script.sha,

@@ -169,7 +169,8 @@ pub trait Wake: Send + Sync {
     fn wake(&self);
 }
 
-/// An event loop's incoming messages.
+/// An event loop's incoming messages. They share no cache line with another loop's.
+#[repr(align(128))]
 pub struct Mailbox {
     queue: Mutex<Queue>,
     wake: Box<dyn Wake>,

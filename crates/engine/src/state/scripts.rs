@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ochre_base::padded::CachePadded;
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
 use ochre_keyspace::admission::Obstacle;
@@ -87,7 +88,7 @@ pub struct ScriptEngine {
     busy: AtomicU32,
     slow: Mutex<Vec<Arc<Slow>>>,
     /// Memory used by each event loop's interpreter, in bytes.
-    memory: Vec<AtomicUsize>,
+    memory: Vec<CachePadded<AtomicUsize>>,
 }
 
 impl ScriptEngine {
@@ -106,7 +107,7 @@ impl ScriptEngine {
             slow_count: AtomicU32::new(0),
             busy: AtomicU32::new(0),
             slow: Mutex::default(),
-            memory: (0..loops).map(|_| AtomicUsize::new(0)).collect(),
+            memory: (0..loops).map(|_| CachePadded::default()).collect(),
         }
     }
 
