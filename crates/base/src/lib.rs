@@ -19,6 +19,7 @@ pub mod plant;
 pub mod pool;
 pub mod recipient;
 pub mod rng;
+pub mod sharded_lock;
 pub mod slot;
 pub mod slot_set;
 pub mod tls;

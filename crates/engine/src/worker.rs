@@ -25,6 +25,7 @@ use crate::state::leader_term::LeaderTerm;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
+use crate::state::tracking::TableSize;
 
 /// The private state of one thread that runs commands.
 #[derive(Debug)]
@@ -63,6 +64,8 @@ pub struct Worker {
     /// Runs of scripts and functions that are not yet in the shared statistics.
     pub(crate) parallel_scripts: u64,
     pub(crate) exclusive_scripts: u64,
+    /// This worker's change of the tracking tables that their shared size lacks.
+    pub(crate) tracked: TableSize,
     /// Number of `calls` already added to their clients' statistics.
     pub calls_attributed: usize,
     /// Error replies that are not yet in the shared statistics.
@@ -207,6 +210,7 @@ impl Worker {
             calls: Vec::new(),
             parallel_scripts: 0,
             exclusive_scripts: 0,
+            tracked: TableSize::default(),
             calls_attributed: 0,
             errors: Vec::new(),
             follows: false,
@@ -340,6 +344,8 @@ impl Worker {
 
     /// Flushes buffered counts to the event loop's shared statistics.
     pub fn flush_counts(&mut self, engine: &Engine) {
+        engine.tracking.absorb(&mut self.tracked);
+
         let expired = self.work.counts.expired + self.work.counts.expired_fields;
         if self.calls.is_empty() && self.errors.is_empty() && expired == 0 {
             return;

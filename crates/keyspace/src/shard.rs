@@ -394,10 +394,12 @@ impl Shard {
         self.readers.keys().next().cloned()
     }
 
-    /// Clears all tracking registrations of the shard.
-    pub fn forget_readers(&mut self) {
-        let names = std::mem::take(&mut self.readers).into_keys();
-        self.name_size.sub(names.map(|name| occupied(name.len())).sum());
+    /// Clears all tracking registrations of the shard, and passes each key's to `each`.
+    pub fn forget_readers(&mut self, mut each: impl FnMut(&[u8], &[Reader])) {
+        for (name, readers) in std::mem::take(&mut self.readers) {
+            self.name_size.sub(occupied(name.len()));
+            each(&name, &readers);
+        }
         self.registrations = 0;
         self.declare_tables();
     }

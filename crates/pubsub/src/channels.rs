@@ -1,9 +1,11 @@
 //! The registry of channels, patterns and shard channels.
 //!
-//! Three maps from a name to its subscribers, behind one lock. A command delivers all its messages
-//! *under* that lock ([`Publisher`]), so that all subscribers see one order, and the messages of two
-//! commands never interleave. Delivery only puts a message into a mailbox, which comes last in the
-//! order of locks.
+//! Maps from a name to its subscribers ([`Tables`]), which all event loops read at the same time. A
+//! command matches and encodes its messages first. Only if they have an audience does it take the one
+//! delivery lock, and put them into mailboxes. So all subscribers see one order, and the messages of
+//! two commands never interleave.
+//!
+//! A command reads the tables until it has delivered. So no message follows an unsubscription.
 //!
 //! Subscriptions are numbered. A message goes only to those up to its horizon: the newest
 //! subscription when its command began to publish.
@@ -18,7 +20,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use ochre_base::glob::{self, Case};
 use ochre_base::key_hasher::KeyHasher;
 use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
+use ochre_base::sharded_lock::ShardedLock;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 /// The kind of subscription.
@@ -59,33 +63,46 @@ fn shrink(table: &mut Table) {
 }
 
 /// The registry of channel, pattern and shard channel subscriptions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Channels {
     /// Name counts per kind, readable without the lock.
     counts: [AtomicUsize; 4],
     /// The sequence number of the latest subscription.
     last_number: AtomicU64,
-    tables: Mutex<[Table; 4]>,
+    tables: ShardedLock<Tables>,
+    delivery: CachePadded<Mutex<()>>,
 }
 
-/// The registry's lock, held while one command delivers its messages.
-#[derive(Debug)]
-pub struct Publisher<'c>(MutexGuard<'c, [Table; 4]>);
+/// The subscribers of one name that a message reaches.
+#[derive(Debug, Clone, Copy)]
+pub struct Audience<'t> {
+    subscribers: &'t Subscribers,
+    horizon: u64,
+}
 
-impl Publisher<'_> {
+impl<'t> Audience<'t> {
+    /// The clients, in the order of their IDs.
+    pub fn clients(self) -> impl Iterator<Item = &'t Recipient> {
+        let known = self.subscribers.values().filter(move |(_, number)| *number <= self.horizon);
+        known.map(|(subscriber, _)| subscriber)
+    }
+}
+
+/// The subscriptions of each kind.
+#[derive(Debug, Default)]
+pub struct Tables([Table; 4]);
+
+impl Tables {
     /// Calls `deliver` with the subscribers of a channel and, for a plain channel, of each matching
     /// pattern. Skips subscriptions with a sequence number above `horizon`.
-    pub fn each_match(
-        &self,
+    pub fn each_match<'t>(
+        &'t self,
         kind: Kind,
         channel: &[u8],
         horizon: u64,
-        mut deliver: impl FnMut(Option<&[u8]>, &mut dyn Iterator<Item = &Recipient>),
+        mut deliver: impl FnMut(Option<&[u8]>, Audience<'t>),
     ) {
-        let mut visit = |pattern, subscribers: &Subscribers| {
-            let known = subscribers.values().filter(|(_, number)| *number <= horizon);
-            deliver(pattern, &mut known.map(|(subscriber, _)| subscriber));
-        };
+        let mut visit = |pattern, subscribers| deliver(pattern, Audience { subscribers, horizon });
         if let Some((subscribers, _)) = self.0[kind as usize].get(channel) {
             visit(None, subscribers);
         }
@@ -103,56 +120,70 @@ impl Publisher<'_> {
     /// above `horizon`.
     pub fn receivers(&self, kind: Kind, channel: &[u8], horizon: u64) -> usize {
         let mut receivers = 0;
-        self.each_match(kind, channel, horizon, |_, subscribers| receivers += subscribers.count());
+        self.each_match(kind, channel, horizon, |_, audience| {
+            receivers += audience.clients().count();
+        });
         receivers
     }
 }
 
 impl Channels {
-    fn tables(&self) -> MutexGuard<'_, [Table; 4]> {
-        self.tables.lock()
+    /// An empty registry for so many event loops.
+    pub fn new(loops: usize) -> Self {
+        Self {
+            counts: Default::default(),
+            last_number: AtomicU64::new(0),
+            tables: ShardedLock::new(Tables::default(), loops),
+            delivery: CachePadded::default(),
+        }
     }
 
     /// Subscribes a client to a channel or pattern.
     pub fn subscribe(&self, kind: Kind, name: &[u8], subscriber: Recipient) {
-        let table = &mut self.tables()[kind as usize];
-        let number = self.last_number.fetch_add(1, Ordering::AcqRel) + 1;
-        match table.get_mut(name) {
-            Some((subscribers, _)) => {
-                subscribers.entry(subscriber.id()).or_insert((subscriber, number));
+        self.tables.write(|Tables(tables)| {
+            let table = &mut tables[kind as usize];
+            let number = self.last_number.fetch_add(1, Ordering::AcqRel) + 1;
+            match table.get_mut(name) {
+                Some((subscribers, _)) => {
+                    subscribers.entry(subscriber.id()).or_insert((subscriber, number));
+                }
+                None => {
+                    let size = Uncounted::new(occupied(name.len()) + ENTRY_BYTES);
+                    let first = (subscriber.id(), (subscriber, number));
+                    table.insert(name.into(), (Subscribers::from([first]), size));
+                    self.counts[kind as usize].store(table.len(), Ordering::Release);
+                }
             }
-            None => {
-                let size = Uncounted::new(occupied(name.len()) + ENTRY_BYTES);
-                let first = (subscriber.id(), (subscriber, number));
-                table.insert(name.into(), (Subscribers::from([first]), size));
-                self.counts[kind as usize].store(table.len(), Ordering::Release);
-            }
-        }
+        });
     }
 
     /// Unsubscribes a client from a channel or pattern.
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: u64) {
-        let table = &mut self.tables()[kind as usize];
-        if let Some((subscribers, _)) = table.get_mut(name) {
-            subscribers.remove(&client);
-            if subscribers.is_empty() {
-                table.remove(name);
-                shrink(table);
-                self.counts[kind as usize].store(table.len(), Ordering::Release);
+        self.tables.write(|Tables(tables)| {
+            let table = &mut tables[kind as usize];
+            if let Some((subscribers, _)) = table.get_mut(name) {
+                subscribers.remove(&client);
+                if subscribers.is_empty() {
+                    table.remove(name);
+                    shrink(table);
+                    self.counts[kind as usize].store(table.len(), Ordering::Release);
+                }
             }
-        }
+        });
     }
 
     /// Ends all subscriptions of the clients whose IDs are `chosen`. Costs O(all subscriptions).
     pub fn unsubscribe_clients(&self, chosen: impl Fn(u64) -> bool) {
-        for (table, count) in self.tables().iter_mut().zip(&self.counts) {
-            table.retain(|_, (subscribers, _)| {
-                subscribers.retain(|client, _| !chosen(*client));
-                !subscribers.is_empty()
-            });
-            shrink(table);
-            count.store(table.len(), Ordering::Release);
-        }
+        self.tables.write(|Tables(tables)| {
+            for (table, count) in tables.iter_mut().zip(&self.counts) {
+                table.retain(|_, (subscribers, _)| {
+                    subscribers.retain(|client, _| !chosen(*client));
+                    !subscribers.is_empty()
+                });
+                shrink(table);
+                count.store(table.len(), Ordering::Release);
+            }
+        });
     }
 
     /// The sequence number of the newest subscription, read without the lock; 0 if there is no
@@ -162,9 +193,14 @@ impl Channels {
         if is_empty { 0 } else { self.last_number.load(Ordering::Acquire) }
     }
 
-    /// Takes the registry's lock, to deliver messages.
-    pub fn publisher(&self) -> Publisher<'_> {
-        Publisher(self.tables())
+    /// Reads the tables, on behalf of an event loop.
+    pub fn read<R>(&self, event_loop: u16, visit: impl FnOnce(&Tables) -> R) -> R {
+        self.tables.read(event_loop, visit)
+    }
+
+    /// Takes the lock that gives all messages one order. The caller reads the tables.
+    pub fn lock_delivery(&self) -> MutexGuard<'_, ()> {
+        self.delivery.lock()
     }
 
     /// Number of channels or patterns of this kind that have subscribers.
@@ -174,21 +210,27 @@ impl Channels {
 
     /// Visits each channel or pattern of this kind with its subscribers, under the registry's lock.
     pub fn each(&self, kind: Kind, mut visit: impl FnMut(&[u8], &Subscribers)) {
-        for (name, (subscribers, _)) in &self.tables()[kind as usize] {
-            visit(name, subscribers);
-        }
+        self.tables.inspect(|Tables(tables)| {
+            for (name, (subscribers, _)) in &tables[kind as usize] {
+                visit(name, subscribers);
+            }
+        });
     }
 
     /// Number of subscribers to a channel or pattern.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
-        self.tables()[kind as usize].get(name).map_or(0, |(subscribers, _)| subscribers.len())
+        self.tables.inspect(|Tables(tables)| {
+            tables[kind as usize].get(name).map_or(0, |(subscribers, _)| subscribers.len())
+        })
     }
 
     /// Lists the subscribed channels or patterns of this kind, optionally filtered by `pattern`.
     pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Box<[u8]>> {
-        let matches =
-            |name: &[u8]| pattern.is_none_or(|it| glob::matches(it, name, Case::Sensitive));
-        self.tables()[kind as usize].keys().filter(|name| matches(name)).cloned().collect()
+        self.tables.inspect(|Tables(tables)| {
+            let matches =
+                |name: &[u8]| pattern.is_none_or(|it| glob::matches(it, name, Case::Sensitive));
+            tables[kind as usize].keys().filter(|name| matches(name)).cloned().collect()
+        })
     }
 }
 
@@ -205,19 +247,20 @@ mod tests {
 
     fn heard(channels: &Channels, channel: &[u8]) -> (usize, Vec<Heard>) {
         let mut heard = Vec::new();
-        let publisher = channels.publisher();
         let horizon = channels.newest();
-        publisher.each_match(Kind::Channel, channel, horizon, |pattern, subscribers| {
-            let clients = subscribers.map(Recipient::id).collect();
-            heard.push((pattern.map(<[u8]>::to_vec), clients));
+        let receivers = channels.read(0, |tables| {
+            tables.each_match(Kind::Channel, channel, horizon, |pattern, audience| {
+                let clients = audience.clients().map(Recipient::id).collect();
+                heard.push((pattern.map(<[u8]>::to_vec), clients));
+            });
+            tables.receivers(Kind::Channel, channel, horizon)
         });
-        let receivers = publisher.receivers(Kind::Channel, channel, horizon);
         (receivers, heard)
     }
 
     #[test]
     fn a_message_reaches_channel_and_pattern_subscribers() {
-        let channels = Channels::default();
+        let channels = Channels::new(1);
         assert_eq!(heard(&channels, b"news").0, 0);
         channels.subscribe(Kind::Channel, b"news", client(1, 5));
         channels.subscribe(Kind::Channel, b"news", client(0, 7));
@@ -227,10 +270,10 @@ mod tests {
         let (receivers, all) = heard(&channels, b"news");
         assert_eq!(receivers, 3);
         assert_eq!(all, [(None, vec![5, 7]), (Some(b"n*".to_vec()), vec![5])]);
-        assert_eq!(channels.publisher().receivers(Kind::Shard, b"news", u64::MAX), 1);
-        assert_eq!(channels.publisher().receivers(Kind::Shard, b"nothing", u64::MAX), 0);
+        assert_eq!(channels.read(0, |it| it.receivers(Kind::Shard, b"news", u64::MAX)), 1);
+        assert_eq!(channels.read(0, |it| it.receivers(Kind::Shard, b"nothing", u64::MAX)), 0);
         assert_eq!(
-            channels.publisher().receivers(Kind::Channel, b"news", 2),
+            channels.read(0, |it| it.receivers(Kind::Channel, b"news", 2)),
             2,
             "the first two only"
         );
@@ -245,7 +288,7 @@ mod tests {
 
     #[test]
     fn names_are_listed_by_pattern() {
-        let channels = Channels::default();
+        let channels = Channels::new(1);
         for name in [&b"a1"[..], b"a2", b"b1"] {
             channels.subscribe(Kind::Channel, name, client(0, 1));
         }

@@ -7,5 +7,5 @@
 mod channels;
 mod prefixes;
 
-pub use channels::{Channels, Kind, Publisher, Subscribers};
+pub use channels::{Audience, Channels, Kind, Subscribers, Tables};
 pub use prefixes::{Prefixes, Target};

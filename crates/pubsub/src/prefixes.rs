@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ochre_base::recipient::Recipient;
-use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_base::sharded_lock::ShardedLock;
 
 /// Delivery settings of a client that uses broadcast tracking.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,34 +22,37 @@ pub struct Target {
 type Table = BTreeMap<Box<[u8]>, BTreeMap<u64, Target>>;
 
 /// Maps key prefixes to the clients that track them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Prefixes {
     count: AtomicUsize,
-    table: Mutex<Table>,
+    table: ShardedLock<Table>,
 }
 
 impl Prefixes {
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
+    /// An empty table for so many event loops.
+    pub fn new(loops: usize) -> Self {
+        Self { count: AtomicUsize::new(0), table: ShardedLock::new(Table::new(), loops) }
     }
 
     /// Registers a client for a prefix. The empty prefix matches all keys.
     pub fn add(&self, prefix: &[u8], target: Target) {
-        let mut table = self.table();
-        table.entry(prefix.into()).or_default().insert(target.recipient.id(), target);
-        self.count.store(table.len(), Ordering::Release);
+        self.table.write(|table| {
+            table.entry(prefix.into()).or_default().insert(target.recipient.id(), target);
+            self.count.store(table.len(), Ordering::Release);
+        });
     }
 
     /// Unregisters a client from a prefix.
     pub fn remove(&self, prefix: &[u8], client: u64) {
-        let mut table = self.table();
-        if let Some(clients) = table.get_mut(prefix) {
-            clients.remove(&client);
-            if clients.is_empty() {
-                table.remove(prefix);
+        self.table.write(|table| {
+            if let Some(clients) = table.get_mut(prefix) {
+                clients.remove(&client);
+                if clients.is_empty() {
+                    table.remove(prefix);
+                }
             }
-        }
-        self.count.store(table.len(), Ordering::Release);
+            self.count.store(table.len(), Ordering::Release);
+        });
     }
 
     /// Number of distinct prefixes.
@@ -61,24 +64,31 @@ impl Prefixes {
     /// Each key comes with its database.
     pub fn each_match(
         &self,
+        event_loop: u16,
         keys: &[(Vec<u8>, u16)],
         writer: u64,
         mut notify: impl FnMut(&[(&[u8], u16)], &[&Recipient]),
     ) {
-        for (prefix, clients) in &*self.table() {
-            let matching = keys.iter().filter(|(name, _)| name.starts_with(prefix));
-            let mut names = Vec::from_iter(matching.map(|(name, db)| (name.as_slice(), *db)));
-            names.sort_unstable();
-            names.dedup();
-            let targets: Vec<&Recipient> = clients
-                .iter()
-                .filter(|(client, target)| !(target.noloop && **client == writer))
-                .map(|(_, target)| &target.recipient)
-                .collect();
-            if !names.is_empty() && !targets.is_empty() {
-                notify(&names, &targets);
+        self.table.read(event_loop, |table| {
+            for (prefix, clients) in table {
+                let matching = keys.iter().filter(|(name, _)| name.starts_with(prefix));
+                let mut names = Vec::from_iter(matching.map(|(name, db)| (name.as_slice(), *db)));
+                if names.is_empty() {
+                    continue;
+                }
+
+                names.sort_unstable();
+                names.dedup();
+                let targets: Vec<&Recipient> = clients
+                    .iter()
+                    .filter(|(client, target)| !(target.noloop && **client == writer))
+                    .map(|(_, target)| &target.recipient)
+                    .collect();
+                if !targets.is_empty() {
+                    notify(&names, &targets);
+                }
             }
-        }
+        });
     }
 }
 
@@ -88,7 +98,7 @@ mod tests {
 
     #[test]
     fn clients_get_the_keys_that_match_their_prefixes() {
-        let prefixes = Prefixes::default();
+        let prefixes = Prefixes::new(1);
         let target = |id| Target { recipient: Recipient::new(id, 0), noloop: id == 5 };
         prefixes.add(b"user:", target(5));
         prefixes.add(b"user:", target(6));
@@ -97,7 +107,7 @@ mod tests {
         assert_eq!(prefixes.count(), 3);
         let keys = ["user:2", "user:1", "x", "user:1"].map(|name| (Vec::from(name), 0));
         let mut told = Vec::new();
-        prefixes.each_match(&keys, 5, |names, targets| {
+        prefixes.each_match(0, &keys, 5, |names, targets| {
             told.push((
                 names.iter().map(|(name, _)| name.to_vec()).collect(),
                 Vec::from_iter(targets.iter().map(|it| it.id())),

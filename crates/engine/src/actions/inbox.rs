@@ -15,11 +15,11 @@ use crate::actions::tracking;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
-use crate::state::mailbox::{self, Push};
+use crate::state::mailbox::{Push, Pusher};
 
 /// Queues a push for clients whose IDs ascend.
 pub(crate) fn post<'r>(engine: &Engine, clients: impl Iterator<Item = &'r Recipient>, push: &Push) {
-    mailbox::push(&engine.mailboxes, clients, push);
+    Pusher::new(&engine.mailboxes).push(clients, push);
 }
 
 /// Writes the pushes that wait for the client, unless its reply to a transaction has begun.

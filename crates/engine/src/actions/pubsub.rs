@@ -1,19 +1,21 @@
 //! Delivery of published messages and keyspace notifications.
 //!
-//! A command collects its messages, and `send` delivers them when it commits. A message is encoded
+//! A command collects its messages, and a `Delivery` sends them when it commits. A message is encoded
 //! once, as RESP2; delivery changes the type byte for RESP3 clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::memory::{Working, occupied};
+use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_cluster::output::PubSub;
 use ochre_command::pending::Notice;
 use ochre_config::special::EventClasses;
 use ochre_keyspace::notify::Interest;
 use ochre_keyspace::shard::DbIndex;
-use ochre_pubsub::{Kind, Publisher};
+use ochre_pubsub::{Audience, Kind, Tables};
 use ochre_resp::{Protocol, Reply};
+use smallvec::SmallVec;
 
 use crate::actions::{group, inbox};
 use crate::context::Context;
@@ -21,7 +23,7 @@ use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
 use crate::state::leader_term::LeaderTerm;
-use crate::state::mailbox::Push;
+use crate::state::mailbox::{Push, Pusher};
 
 /// Bit of notify-keyspace-events: publish on `__keyspace@<db>__:<key>`.
 const KEYSPACE: u32 = 1;
@@ -109,11 +111,12 @@ pub(crate) fn drain(cx: &mut Context<'_>, kind: Kind, names: &[impl AsRef<[u8]>]
 /// Adds a message to the command's pending pushes. Returns the number of its receivers.
 pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload: &[u8]) -> usize {
     let engine = cx.engine;
+    let event_loop = cx.worker.index;
     let pushes = cx.worker.work.pushes();
     let horizon = *pushes.horizon.get_or_insert_with(|| engine.channels.newest());
     let receivers = match horizon {
         0 => 0,
-        _ => engine.channels.publisher().receivers(kind, channel, horizon),
+        _ => engine.channels.read(event_loop, |tables| tables.receivers(kind, channel, horizon)),
     };
     // In a cluster, other nodes may have subscribers.
     if receivers > 0 || engine.cluster.is_on() {
@@ -132,29 +135,50 @@ pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload:
 
 /// Delivers a message that has come over the cluster bus.
 pub fn relay(engine: &Engine, kind: Kind, channel: &[u8], payload: &[u8]) {
-    post(engine, &engine.channels.publisher(), None, u64::MAX, kind, channel, payload);
+    let mut pusher = Pusher::new(&engine.mailboxes);
+    engine.channels.read(0, |tables| {
+        let mut delivery = Delivery::default();
+        delivery.add(tables, u64::MAX, kind, channel, payload);
+
+        let _in_order = engine.channels.lock_delivery();
+        delivery.send(engine, &mut pusher, None);
+    });
 }
 
 /// Publishes a message that no command has sent, such as an event of a sentinel.
 pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
-    post(engine, &engine.channels.publisher(), None, u64::MAX, Kind::Channel, channel, payload);
+    relay(engine, Kind::Channel, channel, payload);
 }
 
-/// Delivers a command's Pub/Sub messages, keyspace events and MONITOR lines. With a `leader_term`, they
-/// wait for a majority of the group.
-pub(crate) fn send(
-    engine: &Engine,
-    publisher: &Publisher<'_>,
-    leader_term: Option<&Arc<LeaderTerm>>,
-    notices: &[(u64, Notice)],
-) {
-    for (horizon, notice) in notices {
-        let publish = |channel: &[u8], payload: &[u8]| {
-            post(engine, publisher, leader_term, *horizon, Kind::Channel, channel, payload);
-        };
+/// A command's Pub/Sub messages, keyspace events and MONITOR lines, matched and encoded.
+#[derive(Default)]
+pub(crate) struct Delivery<'a> {
+    pushes: SmallVec<[(Audience<'a>, Push); 2]>,
+    /// The messages for other cluster nodes, with their channels and payloads.
+    for_bus: Vec<(PubSub, &'a [u8], &'a [u8])>,
+}
 
+impl<'a> Delivery<'a> {
+    pub(crate) fn of(engine: &Engine, tables: &'a Tables, notices: &'a [(u64, Notice)]) -> Self {
+        let mut delivery = Self::default();
+        for (horizon, notice) in notices {
+            delivery.add_notice(engine, tables, *horizon, notice);
+        }
+        delivery
+    }
+
+    fn add_notice(
+        &mut self,
+        engine: &Engine,
+        tables: &'a Tables,
+        horizon: u64,
+        notice: &'a Notice,
+    ) {
         match notice {
             Notice::Event { event, db, key, subkeys } => {
+                let publish = |channel: &[u8], payload: &[u8]| {
+                    self.add(tables, horizon, Kind::Channel, channel, payload);
+                };
                 if subkeys.is_empty() {
                     key_event(engine.interest(), event, *db, key, publish);
                 } else {
@@ -167,18 +191,54 @@ pub(crate) fn send(
                 } else {
                     (Kind::Channel, PubSub::Everywhere)
                 };
-                post(engine, publisher, leader_term, *horizon, kind, channel, payload);
-                group::publish(engine, leader_term, reach, channel, payload);
+                self.add(tables, horizon, kind, channel, payload);
+                if engine.cluster.is_on() {
+                    self.for_bus.push((reach, channel, payload));
+                }
             }
             Notice::Monitor(line) => {
-                publisher.each_match(Kind::Monitor, b"", *horizon, |_, monitors| {
-                    inbox::post(
-                        engine,
-                        monitors,
-                        &Push::Monitor(Arc::clone(line)).held_in(leader_term),
-                    );
+                tables.each_match(Kind::Monitor, b"", horizon, |_, monitors| {
+                    self.pushes.push((monitors, Push::Monitor(Arc::clone(line))));
                 });
             }
+        }
+    }
+
+    fn add(
+        &mut self,
+        tables: &'a Tables,
+        horizon: u64,
+        kind: Kind,
+        channel: &[u8],
+        payload: &[u8],
+    ) {
+        tables.each_match(kind, channel, horizon, |pattern, audience| {
+            let message = match (kind, pattern) {
+                (Kind::Shard, _) => encode(&[b"smessage", channel, payload]),
+                (_, Some(pattern)) => encode(&[b"pmessage", pattern, channel, payload]),
+                (_, None) => encode(&[b"message", channel, payload]),
+            };
+            self.pushes.push((audience, Push::Message(message)));
+        });
+    }
+
+    /// Whether nobody listens.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pushes.is_empty() && self.for_bus.is_empty()
+    }
+
+    /// Sends all, under the delivery lock. With a `leader_term`, they wait for a majority of the group.
+    pub(crate) fn send(
+        self,
+        engine: &Engine,
+        pusher: &mut Pusher<'_>,
+        leader_term: Option<&Arc<LeaderTerm>>,
+    ) {
+        for (audience, push) in self.pushes {
+            pusher.push(audience.clients(), &push.held_in(leader_term));
+        }
+        for (reach, channel, payload) in self.for_bus {
+            group::publish(engine, leader_term, reach, channel, payload);
         }
     }
 }
@@ -193,25 +253,6 @@ fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
     bytes.into()
 }
 
-fn post(
-    engine: &Engine,
-    publisher: &Publisher<'_>,
-    leader_term: Option<&Arc<LeaderTerm>>,
-    horizon: u64,
-    kind: Kind,
-    channel: &[u8],
-    payload: &[u8],
-) {
-    publisher.each_match(kind, channel, horizon, |pattern, subscribers| {
-        let message = match (kind, pattern) {
-            (Kind::Shard, _) => encode(&[b"smessage", channel, payload]),
-            (_, Some(pattern)) => encode(&[b"pmessage", pattern, channel, payload]),
-            (_, None) => encode(&[b"message", channel, payload]),
-        };
-        inbox::post(engine, subscribers, &Push::Message(message).held_in(leader_term));
-    });
-}
-
 /// A length-prefixed name, which may contain any byte.
 fn sized(name: &[u8]) -> Vec<u8> {
     [format!("{}:", name.len()).as_bytes(), name].concat()
@@ -223,15 +264,15 @@ fn key_event(
     event: &str,
     db: DbIndex,
     key: &[u8],
-    publish: impl Fn(&[u8], &[u8]),
+    mut publish: impl FnMut(&[u8], &[u8]),
 ) {
+    let mut number = [0; I64_TEXT_MAX];
+    let db = format_i64(db.into(), &mut number);
     if interest & KEYSPACE != 0 {
-        let mut channel = format!("__keyspace@{db}__:").into_bytes();
-        channel.extend_from_slice(key);
-        publish(&channel, event.as_bytes());
+        publish(&[b"__keyspace@", db, b"__:", key].concat(), event.as_bytes());
     }
     if interest & KEYEVENT != 0 {
-        publish(format!("__keyevent@{db}__:{event}").as_bytes(), key);
+        publish(&[b"__keyevent@", db, b"__:", event.as_bytes()].concat(), key);
     }
 }
 
@@ -242,7 +283,7 @@ fn subkey_event(
     db: DbIndex,
     key: &[u8],
     parts: &[Box<[u8]>],
-    publish: impl Fn(&[u8], &[u8]),
+    mut publish: impl FnMut(&[u8], &[u8]),
 ) {
     let has = |class: EventClasses| interest & class.0 != 0;
     let list = parts.iter().map(|part| sized(part)).collect::<Vec<_>>().join(&b',');

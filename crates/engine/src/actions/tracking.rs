@@ -6,6 +6,7 @@
 //! written between commands, so that no invalidation overtakes the value it invalidates. The
 //! tables together hold at most tracking-table-max-keys keys, and `KEY_BYTES` for each of them.
 //! Beyond that, an arbitrary key is invalidated, as if it had changed.
+//! An event loop adds its changes to the tables' shared size with its statistics, not for each key.
 //!
 //! **By prefix** (BCAST). Nothing is registered: every changed key is matched against all prefixes,
 //! once per command or transaction, and each client gets the names that match one of its prefixes
@@ -35,7 +36,8 @@ use crate::session::{Session, Tracking};
 use crate::state::clients::{ClientInfo, FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
 use crate::state::mailbox::Push;
 use crate::state::registry::Row;
-use crate::state::tracking::{Cause, NameList, Names};
+use crate::state::tracking::{Cause, NameList, Names, TableSize};
+use crate::worker::Worker;
 
 /// Maximum keys evicted from the tracking tables per command, which bounds its latency.
 const TRIM: usize = 100;
@@ -96,7 +98,7 @@ fn publish_interest(engine: &Engine) {
 /// Registers a tracking session with keys that it has read. Their locks are still held.
 #[cold]
 pub(crate) fn remember(
-    engine: &Engine,
+    worker: &mut Worker,
     session: &Session,
     locked: &mut Locked<'_>,
     keys: &[Key<'_>],
@@ -107,10 +109,10 @@ pub(crate) fn remember(
     for key in keys {
         let reader = Reader { recipient: session.recipient(), noloop: tracking.noloop };
         let (new, added) = locked.shard_mut(key.hash).track(key.name, reader);
-        engine.tracking.keys.fetch_add(i64::from(new), Ordering::Relaxed);
+        worker.tracked.keys += i64::from(new);
         if added {
             let bytes = usize::from(new) * key.name.len() + size_of::<Reader>();
-            engine.tracking.bytes.fetch_add(bytes as i64, Ordering::Relaxed);
+            worker.tracked.bytes += bytes as i64;
         }
     }
 }
@@ -129,18 +131,22 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
 
 /// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. Evicts any
 /// number while they hold too many bytes. Busy shards are skipped.
-pub fn trim(engine: &Engine, max: u64, mut left: usize) {
+pub fn trim(engine: &Engine, worker: &mut Worker, max: u64, mut left: usize) {
     let max = i64::try_from(max).unwrap_or(i64::MAX);
     let bytes_max = max.saturating_mul(KEY_BYTES).max(TABLE_BYTES_MIN);
-    let has_too_many = || engine.tracking.keys.load(Ordering::Relaxed) > max;
-    let is_too_large = || engine.tracking.bytes.load(Ordering::Relaxed) > bytes_max;
+    let is_too_large =
+        |size: TableSize, left: usize| (left > 0 && size.keys > max) || size.bytes > bytes_max;
+
     let mut empty = 0;
-    while empty < engine.shards.count() && ((left > 0 && has_too_many()) || is_too_large()) {
+    let mut at = worker.work.rng.next_u64() as usize % engine.shards.count();
+    while empty < engine.shards.count() && is_too_large(engine.tracking.size(worker.tracked), left)
+    {
         let _working = Working::begin();
-        let at = engine.tracking.cursor.fetch_add(1, Ordering::Relaxed) % engine.shards.count();
+        at = (at + 1) % engine.shards.count();
         let found = engine.shards.try_lock_one(at as ShardId, |shard| {
             let name = shard.any_tracked()?;
             let readers = shard.take_readers(&name);
+            worker.tracked.remove(&name, &readers);
             invalidate(engine, &name, &readers, 0);
             Some(())
         });
@@ -156,10 +162,10 @@ pub fn trim(engine: &Engine, max: u64, mut left: usize) {
 
 /// Trims full tables before a tracking session's command, as Redis and Valkey do.
 #[cold]
-pub(crate) fn trim_for_command(cx: &Context<'_>) {
+pub(crate) fn trim_for_command(cx: &mut Context<'_>) {
     let max = cx.worker.runtime.settings.tracking_table_max_keys;
     if max > 0 && cx.session.tracking.is_some() {
-        trim(cx.engine, max, TRIM);
+        trim(cx.engine, cx.worker, max, TRIM);
     }
 }
 
@@ -246,26 +252,31 @@ fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &
     }
 }
 
-/// Sends the invalidations of a command that commits. `writer` is its client.
-pub(crate) fn send(engine: &Engine, locked: &mut Locked<'_>, pushes: &Pushes, writer: u64) {
+/// Sends the invalidations of a command that commits.
+pub(crate) fn send(engine: &Engine, worker: &mut Worker, locked: &mut Locked<'_>, pushes: &Pushes) {
+    let writer = worker.work.writer;
     if pushes.flushed {
         invalidate_all(engine, locked);
     }
+
     for (name, readers) in &pushes.stale {
+        worker.tracked.remove(name, readers);
         invalidate(engine, name, readers, writer);
     }
+    if !worker.has_event_loop {
+        engine.tracking.absorb(&mut worker.tracked);
+    }
+
     // Expired and evicted keys have no writer, so NOLOOP does not hide them.
     for (keys, writer) in [(&pushes.removed_keys, 0), (&pushes.changed_keys, writer)] {
         if !keys.is_empty() {
-            broadcast(engine, keys, writer);
+            broadcast(engine, worker.index, keys, writer);
         }
     }
 }
 
 /// Sends an invalidation to the readers just removed from a key's tracking entry.
 fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
-    engine.tracking.keys.fetch_sub(1, Ordering::Relaxed);
-    engine.tracking.bytes.fetch_sub((name.len() + size_of_val(readers)) as i64, Ordering::Relaxed);
     let targets: Vec<&Recipient> = readers
         .iter()
         .filter(|reader| !(reader.noloop && reader.recipient.id() == writer))
@@ -275,8 +286,8 @@ fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
 }
 
 /// Sends invalidations to the BCAST clients whose prefixes match.
-fn broadcast(engine: &Engine, keys: &[(Vec<u8>, DbIndex)], writer: u64) {
-    engine.tracking.prefixes.each_match(keys, writer, |names, targets| {
+fn broadcast(engine: &Engine, event_loop: u16, keys: &[(Vec<u8>, DbIndex)], writer: u64) {
+    engine.tracking.prefixes.each_match(event_loop, keys, writer, |names, targets| {
         post(engine, targets.to_vec(), &Some(NameList::of(names)), Cause::Prefix);
     });
 }
@@ -284,14 +295,17 @@ fn broadcast(engine: &Engine, keys: &[(Vec<u8>, DbIndex)], writer: u64) {
 /// Invalidates every tracking client's cache. The caller holds all locks.
 pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
     debug_assert!(locked.holds_all());
-    let known = engine.tracking.keys.load(Ordering::Relaxed) > 0;
+    let known = engine.tracking.size(TableSize::default()).keys > 0;
     if !known && engine.tracking.clients.load(Ordering::Relaxed) == 0 {
         return;
     }
     // This also drops the registrations of clients that no longer track.
-    locked.each_mut().for_each(|shard| shard.forget_readers());
-    engine.tracking.keys.store(0, Ordering::Relaxed);
-    engine.tracking.bytes.store(0, Ordering::Relaxed);
+    let mut change = TableSize::default();
+    for shard in locked.each_mut() {
+        shard.forget_readers(|name, readers| change.remove(name, readers));
+    }
+    engine.tracking.absorb(&mut change);
+
     let all = engine.clients.all();
     let tracking = all.iter().filter(|info| info.has_flag(FLAG_TRACKING));
     let targets = tracking.map(|info| &info.recipient).collect();

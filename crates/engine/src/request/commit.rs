@@ -16,10 +16,11 @@ use ochre_command::pending::PendingEffects;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
-use crate::actions::{events, group, pubsub, tracking};
+use crate::actions::pubsub::Delivery;
+use crate::actions::{events, group, tracking};
 use crate::engine::Engine;
 use crate::request::blocking;
-use crate::state::mailbox::Message;
+use crate::state::mailbox::{Message, Pusher};
 use crate::worker::{Caller, Deferred, Worker};
 
 /// Makes all pending effects visible to other clients. `db` is the database that is selected
@@ -80,23 +81,37 @@ fn commit_with_pushes(
         });
     }
 
-    let pushes = worker.work.pushes.take();
-    // PUBLISH locks no shard. This lock gives its record the place that its message has.
-    let has_notices = pushes.as_ref().is_some_and(|pushes| !pushes.notices.is_empty());
-    let publisher = has_notices.then(|| engine.channels.publisher());
-    log(engine, &mut worker.work, db);
-    debug_assert!(worker.work.effects.is_empty(), "a write is logged before others learn of it");
-
     // A PUBLISH tells of data only if its client has used some.
-    let tells_of_data = || worker.is_output_held || locked.ids().next().is_some();
-    let leader_term = group::leader_term_of_commit(engine).filter(|_| tells_of_data());
-    if let Some(pushes) = &pushes {
-        if let Some(publisher) = &publisher {
-            pubsub::send(engine, publisher, leader_term.as_ref(), &pushes.notices);
+    let tells_of_data = worker.is_output_held || locked.ids().next().is_some();
+    let leader_term = group::leader_term_of_commit(engine).filter(|_| tells_of_data);
+
+    let pushes = worker.work.pushes.take();
+    let event_loop = worker.index;
+    let mut pusher = Pusher::new(&engine.mailboxes);
+    let mut release = |delivery: Delivery<'_>| {
+        // PUBLISH locks no shard. This lock gives its record the place that its message has.
+        let _in_order = (!delivery.is_empty()).then(|| engine.channels.lock_delivery());
+        log(engine, &mut worker.work, db);
+        debug_assert!(
+            worker.work.effects.is_empty(),
+            "a write is logged before others learn of it"
+        );
+
+        delivery.send(engine, &mut pusher, leader_term.as_ref());
+        if let Some(pushes) = &pushes {
+            tracking::send(engine, worker, locked, pushes);
         }
-        tracking::send(engine, locked, pushes, worker.work.writer);
+    };
+
+    match pushes.as_ref().map(|pushes| &pushes.notices[..]) {
+        None | Some([]) => release(Delivery::default()),
+        Some(notices) => {
+            engine
+                .channels
+                .read(event_loop, |tables| release(Delivery::of(engine, tables, notices)));
+        }
     }
-    drop(publisher);
+    drop(pusher);
 
     for (recipient, message) in served {
         if let Some((client, leader_term)) = message.client().zip(leader_term.clone()) {

@@ -95,7 +95,7 @@ pub(crate) fn run_data(
         worker.own_keys.remember(worker.role_version, locked, call.keys);
     }
     if session.tracking.is_some() && call.row.spec.flags.contains(Flags::READONLY) {
-        tracking::remember(engine, session, locked, call.keys);
+        tracking::remember(worker, session, locked, call.keys);
     }
     result
 }

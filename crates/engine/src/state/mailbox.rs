@@ -24,6 +24,7 @@ use std::sync::{Mutex, MutexGuard};
 use ochre_base::recipient::Recipient;
 use ochre_os::channel::Sender;
 use ochre_resp::Output;
+use smallvec::{SmallVec, smallvec};
 
 use crate::state::leader_term::LeaderTerm;
 use crate::state::tracking::{Cause, Names};
@@ -126,7 +127,10 @@ impl Push {
 }
 
 /// Pushes in order, each with the ascending IDs of its clients.
-pub type Pushes = Vec<(Vec<u64>, Push)>;
+pub type Pushes = Vec<(ClientIds, Push)>;
+
+/// The IDs of one event loop's clients that get a push.
+pub type ClientIds = SmallVec<[u64; 2]>;
 
 /// A connection on its way to another event loop. Only the server knows its type.
 pub type Migrant = Box<dyn Any + Send>;
@@ -280,22 +284,43 @@ pub fn send(mailboxes: &[Mailbox], client: &Recipient, message: Message) {
     }
 }
 
-/// Enqueues a push for clients whose IDs ascend. Each of their event loops gets one entry.
-pub(crate) fn push<'r>(
-    mailboxes: &[Mailbox],
-    clients: impl Iterator<Item = &'r Recipient>,
-    push: &Push,
-) {
-    let has_loop = |client: &&Recipient| usize::from(client.event_loop()) < mailboxes.len();
-    let mut rest = Vec::from_iter(clients.filter(has_loop));
+/// Enqueues pushes. It wakes their event loops when it is dropped, which may be after the sender has
+/// released its locks.
+pub(crate) struct Pusher<'m> {
+    mailboxes: &'m [Mailbox],
+    asleep: SmallVec<[u16; 8]>,
+}
 
-    while let Some((index, mut queue)) = rest.first().and_then(|it| lock_for(mailboxes, it)) {
-        let here = rest.extract_if(.., |client| client.event_loop() == index);
-        let ids = Vec::from_iter(here.map(Recipient::id));
-        debug_assert!(ids.is_sorted(), "`take_out` searches the IDs");
+impl<'m> Pusher<'m> {
+    pub(crate) fn new(mailboxes: &'m [Mailbox]) -> Self {
+        Self { mailboxes, asleep: SmallVec::new() }
+    }
 
-        queue.pushes.push((ids, push.clone()));
-        mailboxes[usize::from(index)].notify(queue);
+    /// Enqueues a push for clients whose IDs ascend. Each of their event loops gets one entry.
+    pub(crate) fn push<'r>(&mut self, clients: impl Iterator<Item = &'r Recipient>, push: &Push) {
+        let mailboxes = self.mailboxes;
+        let has_loop = |client: &&Recipient| usize::from(client.event_loop()) < mailboxes.len();
+        let mut rest: SmallVec<[_; 8]> = clients.filter(has_loop).collect();
+
+        while let Some((index, mut queue)) = rest.first().and_then(|it| lock_for(mailboxes, it)) {
+            let here = rest.iter().filter(|client| client.event_loop() == index);
+            let ids: ClientIds = here.map(|client| client.id()).collect();
+            rest.retain(|client| client.event_loop() != index);
+            debug_assert!(ids.is_sorted(), "`take_out` searches the IDs");
+
+            queue.pushes.push((ids, push.clone()));
+            if std::mem::take(&mut queue.asleep) {
+                self.asleep.push(index);
+            }
+        }
+    }
+}
+
+impl Drop for Pusher<'_> {
+    fn drop(&mut self) {
+        for index in &self.asleep {
+            self.mailboxes[usize::from(*index)].wake.wake();
+        }
     }
 }
 
@@ -328,7 +353,7 @@ pub fn migrate(mailboxes: &[Mailbox], client: &Recipient, to: u16, connection: M
     client.move_to(to);
     target.migrants.push(connection);
     target.messages.extend(source.messages.extract_if(.., |it| it.client() == Some(id)));
-    target.pushes.extend(take_out(&mut source.pushes, id).map(|push| (vec![id], push)));
+    target.pushes.extend(take_out(&mut source.pushes, id).map(|push| (smallvec![id], push)));
 
     drop(source);
     mailboxes[usize::from(to)].notify(target);

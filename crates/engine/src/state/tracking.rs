@@ -1,27 +1,70 @@
 //! Shared state of client-side caching. The tracked keys themselves are stored in their shards.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use ochre_base::memory::Uncounted;
+use ochre_base::padded::CachePadded;
+use ochre_keyspace::notify::Reader;
 use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Prefixes;
 
 /// The tracking state shared by all event loops.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct TrackingTables {
     /// The prefixes registered by BCAST clients.
     pub prefixes: Prefixes,
     /// Number of clients with tracking enabled.
     pub clients: AtomicUsize,
-    /// Number of tracked keys in all shards. May briefly lag behind a writer.
-    pub keys: AtomicI64,
-    /// Bytes of the tracked keys' names and of their client registrations.
-    pub(crate) bytes: AtomicI64,
+    /// The size of all shards' tables, without the changes that workers have not added yet.
+    size: CachePadded<TableSize<AtomicI64>>,
     /// A client has ever redirected its invalidations to another.
     pub(crate) has_redirects: AtomicBool,
-    /// The position at which trimming resumes.
-    pub(crate) cursor: AtomicUsize,
+}
+
+impl TrackingTables {
+    pub(crate) fn new(loops: usize) -> Self {
+        Self {
+            prefixes: Prefixes::new(loops),
+            clients: AtomicUsize::new(0),
+            size: CachePadded::default(),
+            has_redirects: AtomicBool::new(false),
+        }
+    }
+
+    /// The size of the tables, with a worker's own change.
+    pub(crate) fn size(&self, own: TableSize) -> TableSize {
+        TableSize {
+            keys: self.size.keys.load(Relaxed) + own.keys,
+            bytes: self.size.bytes.load(Relaxed) + own.bytes,
+        }
+    }
+
+    /// Moves a change to the shared size.
+    #[inline]
+    pub(crate) fn absorb(&self, change: &mut TableSize) {
+        if *change != TableSize::default() {
+            self.size.keys.fetch_add(std::mem::take(&mut change.keys), Relaxed);
+            self.size.bytes.fetch_add(std::mem::take(&mut change.bytes), Relaxed);
+        }
+    }
+}
+
+/// The size of tracking tables, or a change of it.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TableSize<T = i64> {
+    pub(crate) keys: T,
+    /// Bytes of the keys' names and of their registrations.
+    pub(crate) bytes: T,
+}
+
+impl TableSize {
+    /// Counts a key out, with its readers.
+    pub(crate) fn remove(&mut self, name: &[u8], readers: &[Reader]) {
+        self.keys -= 1;
+        self.bytes -= (name.len() + size_of_val(readers)) as i64;
+    }
 }
 
 /// The reason for an invalidation.

@@ -111,7 +111,8 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
 
     let max = worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {
-        tracking::trim(engine, max, TRACKED_KEYS);
+        tracking::trim(engine, worker, max, TRACKED_KEYS);
+        worker.flush_counts(engine);
     }
 }
 

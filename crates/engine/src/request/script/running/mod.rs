@@ -261,7 +261,7 @@ pub(crate) fn run(
         for key in &keys {
             locked.widen(key.hash);
         }
-        tracking::remember(engine, cx.session, &mut locked, &keys);
+        tracking::remember(cx.worker, cx.session, &mut locked, &keys);
     }
 
     if cx.worker.is_abandoned {
