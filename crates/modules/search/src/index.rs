@@ -274,12 +274,12 @@ impl Index {
         let fields = Fields::indexed(&definition.schema, &[]);
         // Expired keys count until they are deleted.
         let source = Source::copy(shard.db(0), key, &fields, 0, self.fields_now.load(SeqCst));
-        let claim = self.queue.claim(place, source.as_ref().map_or(0, Source::len));
+        let claim = self.queue.claim(place, key.hash, source.as_ref().map_or(0, Source::len));
         Ok(Copied { claim: claim.ok_or(NoCopy::Taken)?, definition, source })
     }
 
-    /// Makes the change of a copied key ready. Waits for no lock.
-    pub(crate) fn analyse(&self, name: &[u8], copied: Copied) {
+    /// Finds the change of a copied key, for [`Queue::complete`]. Waits for no lock.
+    pub(crate) fn analyse(&self, name: &[u8], copied: Copied) -> (Claim, Change) {
         let Copied { claim, definition, source } = copied;
         let mut version = Version { write: claim.write, ..Version::default() };
         let mut outcome = Outcome::Absent;
@@ -299,7 +299,7 @@ impl Index {
             });
         }
         let field_expiry = source.and_then(|source| source.field_expiry);
-        self.queue.complete(claim, Change { version, field_expiry, outcome });
+        (claim, Change { version, field_expiry, outcome })
     }
 
     /// Whether the index has a key with this fingerprint. False if that cannot be seen at once.

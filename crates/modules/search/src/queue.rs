@@ -11,14 +11,16 @@
 //! so a key that a slow command holds delays no other. Changes are applied in the order of their
 //! copies, so the versions of a key arrive in order.
 //!
-//! The queue's mutex is a leaf lock. A thread takes no shard between a copy and its analysis, so a
-//! thread that holds every shard can wait for a change to be ready.
+//! The queue's mutex is a leaf lock, and background threads take it for batches of keys. A thread waits
+//! for no shard between a copy and its completion, so a thread that holds every shard can wait for a change to be ready.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use ochre_base::hash::hash;
+use ochre_base::key_hasher::KeyHasher;
 use ochre_base::memory::Uncounted;
 use ochre_os::sync::{Condvar, Mutex};
 
@@ -83,8 +85,10 @@ pub(crate) struct Claim {
     number: u64,
     /// The number of the key's last write; 0 for none.
     pub(crate) write: u64,
-    /// An earlier change of the key is still in the queue.
+    /// An earlier change of the key may still be in the queue.
     pub(crate) follows_another: bool,
+    /// No further key should be copied now.
+    pub(crate) has_filled_queue: bool,
 }
 
 /// The next thing to do to reach a goal.
@@ -100,12 +104,14 @@ struct State {
     serial: u64,
     waiting: BTreeMap<Place, Arc<[u8]>>,
     /// The notes of the waiting keys of the origin `Write`.
-    notes: HashMap<Arc<[u8]>, Note>,
+    notes: HashMap<Arc<[u8]>, Note, BuildHasherDefault<KeyHasher>>,
     /// For each origin, the serial at which background threads look for their next key.
     next: [u64; 2],
     /// Number of keys that background threads have asked for.
     turns: u64,
     copied: VecDeque<Slot>,
+    /// The hashes of the names in `copied`.
+    copied_hashes: VecDeque<u64>,
     copied_bytes: usize,
     /// Number of changes that have left `copied`.
     applied: u64,
@@ -134,6 +140,16 @@ impl State {
         let found = (*place, Arc::clone(name));
         self.next[origin as usize] = found.0.serial + 1;
         Some(found)
+    }
+
+    /// The next waiting key. Written keys get most turns, because every query waits for them.
+    fn next_waiting(&mut self) -> Option<(Place, Arc<[u8]>)> {
+        self.turns += 1;
+        let mut origins = [Origin::Write, Origin::Scan];
+        if self.turns.is_multiple_of(SCAN_TURN) {
+            origins.reverse();
+        }
+        origins.into_iter().find_map(|origin| self.next_of(origin))
     }
 
     fn has_reached(&self, goal: Place) -> bool {
@@ -263,19 +279,18 @@ impl Queue {
         self.state.lock().is_full()
     }
 
-    /// A key for a background thread to copy. Successive calls go round all waiting keys. Written
-    /// keys get most turns, because every query waits for them.
-    pub(crate) fn next_waiting(&self) -> Option<(Place, Arc<[u8]>)> {
+    /// Up to `count` keys for a background thread to copy. Successive calls go round all waiting keys.
+    pub(crate) fn next_batch(&self, count: usize) -> Vec<(Place, Arc<[u8]>)> {
         let mut state = self.state.lock();
-        if state.is_full() {
-            return None;
-        }
-        state.turns += 1;
-        let mut origins = [Origin::Write, Origin::Scan];
-        if state.turns.is_multiple_of(SCAN_TURN) {
-            origins.reverse();
-        }
-        origins.into_iter().find_map(|origin| state.next_of(origin))
+        let count = if state.is_full() { 0 } else { count.min(state.waiting.len()) };
+        let mut batch = Vec::with_capacity(count);
+        batch.extend(std::iter::from_fn(|| state.next_waiting()).take(count));
+        drop(state);
+
+        // A round of one origin may be shorter than the batch.
+        let mut seen = BTreeSet::new();
+        batch.retain(|(place, _)| seen.insert(*place));
+        batch
     }
 
     /// The next step towards a goal; `None` once it is reached. Waits while other threads analyse.
@@ -298,7 +313,7 @@ impl Queue {
 
     /// Records that a waiting key is copied, with so many bytes. Returns `None` if another thread
     /// has copied it. The caller holds the key's shard.
-    pub(crate) fn claim(&self, place: Place, bytes: usize) -> Option<Claim> {
+    pub(crate) fn claim(&self, place: Place, key_hash: u64, bytes: usize) -> Option<Claim> {
         let mut state = self.state.lock();
         let name = state.waiting.remove(&place)?;
         let note = (place.origin == Origin::Write).then(|| state.notes.remove(&name));
@@ -308,17 +323,20 @@ impl Queue {
             state.notes.shrink_to(16);
         }
         let number = state.applied + state.copied.len() as u64;
-        let follows_another = state.copied.iter().any(|slot| slot.name == name);
+        let follows_another = state.copied_hashes.contains(&key_hash);
+        state.copied_hashes.push_back(key_hash);
         state.copied.push_back(Slot { place, name, bytes, freeing, change: None });
         state.copied_bytes += bytes;
-        Some(Claim { number, write, follows_another })
+        Some(Claim { number, write, follows_another, has_filled_queue: state.is_full() })
     }
 
-    /// Stores the result of an analysis.
-    pub(crate) fn complete(&self, claim: Claim, change: Change) {
+    /// Stores the results of analyses.
+    pub(crate) fn complete(&self, results: impl IntoIterator<Item = (Claim, Change)>) {
         let mut state = self.state.lock();
-        let at = (claim.number - state.applied) as usize;
-        state.copied[at].change = Some(change);
+        for (claim, change) in results {
+            let at = (claim.number - state.applied) as usize;
+            state.copied[at].change = Some(change);
+        }
         if state.sleepers > 0 {
             self.analysed.notify_all();
         }
@@ -331,10 +349,11 @@ impl Queue {
         let mut ready = Vec::new();
         while let Some(slot) = state.copied.pop_front_if(|slot| slot.change.is_some()) {
             state.applied += 1;
+            state.copied_hashes.pop_front();
             state.copied_bytes -= slot.bytes;
             ready.extend(slot.change.map(|change| (slot.name, change, slot.freeing)));
         }
-        if state.copied.is_empty() {
+        if state.copied.is_empty() && state.waiting.is_empty() {
             state.copied.shrink_to(4);
         }
         ready
@@ -352,7 +371,7 @@ mod tests {
         for _ in 0..100 {
             queue.note_found(b"found");
             queue.note_write(b"written");
-            let (place, _) = queue.next_waiting().unwrap();
+            let (place, _) = queue.next_batch(1)[0];
             scanned += u64::from(place.origin == Origin::Scan);
         }
         assert_eq!(scanned, 100 / SCAN_TURN);

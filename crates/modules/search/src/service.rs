@@ -223,14 +223,7 @@ impl Search {
             }
         }
 
-        for (place, name) in std::iter::from_fn(|| index.queue.next_waiting()).take(STEP_KEYS) {
-            let key = Key::new(&name);
-            let copied = shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key));
-            if let Ok(Ok(copied)) = copied {
-                index.analyse(&name, copied);
-                has_worked = true;
-            }
-        }
+        has_worked |= analyse_batch(index, shards);
 
         // Queries wait for a scan, but not for links.
         let is_urgent = index.gauges.unlinked_writes.load(SeqCst) > UNLINKED_MAX / 2;
@@ -266,6 +259,27 @@ impl Search {
     }
 }
 
+/// Analyses some waiting keys, except those of busy shards. Returns whether there were any.
+fn analyse_batch(index: &Index, shards: &Shards) -> bool {
+    let mut results = Vec::new();
+    for (place, name) in index.queue.next_batch(STEP_KEYS) {
+        let key = Key::new(&name);
+        let copied = shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key));
+        let Ok(Ok(copied)) = copied else { continue };
+
+        results.push(index.analyse(&name, copied));
+        if results.last().is_some_and(|(claim, _)| claim.has_filled_queue) {
+            break;
+        }
+    }
+
+    let has_worked = !results.is_empty();
+    if has_worked {
+        index.queue.complete(results);
+    }
+    has_worked
+}
+
 /// Decides whether the scan of an index pauses for lack of memory. Logs the start of a pause.
 fn must_pause_scan(index: &Index, server: &dyn Server) -> bool {
     let must_pause = !index.scan.is_done() && server.is_too_full_to_build();
@@ -292,7 +306,7 @@ fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, should_continue: &d
                 let key = Key::new(&name);
                 let id = data.env.shards.of(key.hash);
                 match data.with_shard(id, |shard| index.copy(shard, place, key)) {
-                    Ok(copied) => index.analyse(&name, copied),
+                    Ok(copied) => index.queue.complete([index.analyse(&name, copied)]),
                     Err(NoCopy::Taken) => {}
                     Err(NoCopy::Detached) if await_detached(index) => continue,
                     Err(NoCopy::Detached) => return,
