@@ -270,7 +270,7 @@ impl<'a> Data<'a> {
     #[inline]
     pub fn touch(&mut self, key: Key<'_>, entry_ref: EntryRef) {
         let touched = |old| self.env.clock.touched(old, &mut self.work.rng);
-        self.locked.db_mut(self.db, key).update_access(entry_ref, touched);
+        self.locked.update_access(self.db, key, entry_ref, touched);
     }
 
     /// The type of the key at `entry_ref`.

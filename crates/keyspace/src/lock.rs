@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicI64;
 
 use ochre_base::clock::Millis;
 use ochre_base::lock_waits::Spinning;
-use ochre_types::table::prefetch_for_write;
+use ochre_types::table::{EntryRef, prefetch_for_write};
 use smallvec::SmallVec;
 
 use crate::admission::queue::Queue;
@@ -47,6 +47,8 @@ struct Cell {
     census: Arc<Census>,
     /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
     time_ms: AtomicI64,
+    /// The number of the last cut that has counted the shard's keys. The lock protects it.
+    last_cut: std::sync::atomic::AtomicU64,
     id: ShardId,
     /// A queued command waits for the lock.
     is_awaited: AtomicBool,
@@ -58,9 +60,6 @@ struct Cell {
 impl Cell {
     #[inline]
     fn guard<'k>(&'k self, shard: MutexGuard<'k, Shard>) -> Guard<'k> {
-        if !self.is_marked.load(Relaxed) {
-            self.mark();
-        }
         Guard { shard, cell: Released(self) }
     }
 
@@ -141,6 +140,34 @@ impl Guard<'_> {
     fn id(&self) -> ShardId {
         self.cell.0.id
     }
+
+    /// Tells the census that the shard is about to change. `cut` is the running cut's number, or 0.
+    #[inline]
+    fn announce_change(&self, cut: u64) {
+        let cell = self.cell.0;
+        if !cell.is_marked.load(Relaxed) {
+            cell.mark();
+        }
+        if cut != 0 {
+            self.join_cut(cut);
+        }
+    }
+
+    /// Adds the shard's keys to a cut, unless that has them.
+    #[cold]
+    fn join_cut(&self, cut: u64) {
+        let cell = self.cell.0;
+        if cell.last_cut.swap(cut, Relaxed) != cut {
+            cell.census.add_to_cut(cut, &self.shard);
+        }
+    }
+
+    /// Borrows the shard for a change that involves no other one.
+    #[inline]
+    fn for_change(&mut self) -> &mut Shard {
+        self.announce_change(self.cell.0.census.running_cut());
+        &mut self.shard
+    }
 }
 
 /// All shards of the keyspace, each with its own lock.
@@ -201,6 +228,7 @@ impl Shards {
             census: Arc::clone(&census),
             queue: Arc::clone(&admission.queue),
             time_ms: AtomicI64::new(0),
+            last_cut: 0.into(),
             id,
             is_awaited: AtomicBool::new(false),
             is_marked: false.into(),
@@ -292,13 +320,13 @@ impl Shards {
     /// Runs `visit` under one shard's lock, without admission. Keys may be detached, and an exclusive
     /// command may be running. The caller must hold no shard.
     pub fn visit<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
-        visit(&mut self.cell(id).lock().shard)
+        visit(self.cell(id).lock().for_change())
     }
 
     /// Like [`Shards::visit`], for the snapshot thread. Waits that it causes are counted separately.
     pub fn visit_walking<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         let cell = self.cell(id);
-        visit(&mut cell.guard(lock_walking(&cell.shard)).shard)
+        visit(cell.guard(lock_walking(&cell.shard)).for_change())
     }
 
     /// Like [`Shards::visit`], but fails if the shard stays busy after a short spin.
@@ -307,17 +335,28 @@ impl Shards {
         id: ShardId,
         visit: impl FnOnce(&mut Shard) -> R,
     ) -> Result<R, Obstacle> {
-        Ok(visit(&mut self.cell(id).lock_soon()?.shard))
+        Ok(visit(self.cell(id).lock_soon()?.for_change()))
     }
 
-    /// Like [`Shards::visit`], but only if the lock is free. For optional work such as prefetching.
+    /// Like [`Shards::visit`], but only if the lock is free. For optional work.
     #[inline]
     pub fn try_lock_one<R>(&self, id: ShardId, run: impl FnOnce(&mut Shard) -> R) -> Option<R> {
-        self.cell(id).try_lock().map(|mut guard| run(&mut guard.shard))
+        self.cell(id).try_lock().map(|mut guard| run(guard.for_change()))
+    }
+
+    /// Like [`Shards::try_lock_one`], for a look that changes nothing, such as a prefetch.
+    #[inline]
+    pub fn try_read_one<R>(&self, id: ShardId, look: impl FnOnce(&Shard) -> R) -> Option<R> {
+        self.cell(id).try_lock().map(|guard| look(&guard.shard))
+    }
+
+    /// Adds a shard's keys to the running cut. Fails if it stays busy after a short spin.
+    pub(crate) fn join_cut(&self, id: ShardId, cut: u64) -> Result<(), Obstacle> {
+        self.cell(id).lock_soon().map(|guard| guard.join_cut(cut))
     }
 
     /// Whether a key or hash field of a shard may have expired at `now_ms`, in Unix time. Touches the
-    /// shard only if it is due, or was locked since the last call.
+    /// shard only if it is due, or may have changed since the last call.
     #[inline]
     pub fn may_have_expired(&self, id: ShardId, now_ms: Millis) -> bool {
         let now_ms = now_ms.max(0) as u64;
@@ -328,9 +367,7 @@ impl Shards {
     /// Finds and records a lower bound on a shard's deadlines. Returns 0 if the shard is busy.
     fn renew_deadline(&self, id: ShardId) -> u64 {
         let cell = self.cell(id);
-        let Some(shard) = try_lock(&cell.shard) else { return 0 };
-        // This guard changes nothing, so it sets no mark.
-        let guard = Guard { shard, cell: Released(cell) };
+        let Some(guard) = cell.try_lock() else { return 0 };
 
         let deadlines = guard.shard.dbs().filter_map(|(_, db)| db.earliest_deadline());
         let earliest = deadlines.min().unwrap_or(u64::MAX);
@@ -370,6 +407,8 @@ pub struct Locked<'k> {
     held: Held<'k>,
     /// The command is exclusive, so it may lock further shards.
     is_exclusive: bool,
+    /// The census knows that these shards may change.
+    is_announced: bool,
     /// Keeps [`Shards::lock_all`] in exclusive mode until after the locks are released.
     _runner: Option<Box<Runner<'k>>>,
 }
@@ -383,7 +422,7 @@ impl std::fmt::Debug for Locked<'_> {
 impl<'k> Locked<'k> {
     #[inline]
     fn new(shards: &'k Shards, held: Held<'k>) -> Self {
-        Self { shards, held, is_exclusive: false, _runner: None }
+        Self { shards, held, is_exclusive: false, is_announced: false, _runner: None }
     }
 
     /// The empty lock set of an exclusive command.
@@ -439,6 +478,34 @@ impl<'k> Locked<'k> {
     /// Mutably borrows the shard that owns `hash`. Its lock must be in this set.
     #[inline]
     pub fn shard_mut(&mut self, hash: u64) -> &mut Shard {
+        if !self.is_announced {
+            self.announce_change();
+        }
+        self.shard_unannounced(hash)
+    }
+
+    /// Tells the census of all locked shards at once, so that a cut has all of a command or nothing.
+    #[inline(never)]
+    fn announce_change(&mut self) {
+        self.is_announced = true;
+        let cut = self.shards.census.running_cut();
+        self.held.guards().iter().for_each(|guard| guard.announce_change(cut));
+    }
+
+    /// Changes the access clock of a key. That is no change for the census.
+    #[inline(always)]
+    pub fn update_access(
+        &mut self,
+        db: DbIndex,
+        key: Key<'_>,
+        at: EntryRef,
+        update: impl FnOnce(u32) -> u32,
+    ) {
+        self.shard_unannounced(key.hash).db_mut(db).update_access(at, update);
+    }
+
+    #[inline]
+    fn shard_unannounced(&mut self, hash: u64) -> &mut Shard {
         let id = self.shards.of(hash);
         let at = match &self.held {
             Held::One([guard]) if guard.id() == id => 0,
@@ -467,6 +534,9 @@ impl<'k> Locked<'k> {
 
     /// Iterates mutably over the locked shards in ascending order.
     pub fn each_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
+        if !self.is_announced {
+            self.announce_change();
+        }
         self.held.guards_mut().iter_mut().map(|guard| &mut *guard.shard)
     }
 
@@ -518,6 +588,7 @@ impl<'k> Locked<'k> {
             (Ok(_), _) => true,
             (Err(at), Held::Set(guards)) if self.is_exclusive => {
                 guards.insert(at, self.shards.cell(id).lock());
+                guards[at].announce_change(self.shards.census.running_cut());
                 true
             }
             _ => false,
@@ -537,6 +608,7 @@ impl<'k> Locked<'k> {
                 had.next_if(|guard| guard.id() == cell.id).unwrap_or_else(|| cell.lock())
             };
             *guards = self.shards.cells.iter().map(keep_or_lock).collect();
+            self.is_announced = false;
         }
         self.is_exclusive
     }

@@ -399,7 +399,7 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
         let name = journals::key(journal);
         let key = Key::new(name.as_bytes());
         state.last[journal] =
-            engine.shards.try_lock_one(engine.shards.of(key.hash), |shard| {
+            engine.shards.try_read_one(engine.shards.of(key.hash), |shard| {
                 let value = string(shard, key)?;
                 let last = history.journals.learn(journal, value, time);
                 if last.is_none() && history.violations.is_empty() {

@@ -26,7 +26,7 @@ pub struct Survey {
     pub is_stale: bool,
 }
 
-/// Sums the counts of all shards. Visits those that were locked since their last count.
+/// Sums the counts of all shards. Visits those that may have changed since their last count.
 pub fn survey(engine: &Engine, reach: Reach<'_>) -> Survey {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let hidden = view.as_ref().map(|view| &view.elsewhere);

@@ -165,11 +165,11 @@ pub(crate) fn with_key_count(cx: &mut Context<'_>) -> Result<Locked<'static>, Re
     let worker = &**cx.worker;
     let admitted = worker.runner.lock_keys(&[]).and_then(|locked| {
         let hidden = worker.cluster_view.as_ref().map(|view| &view.elsewhere);
-        Ok((locked, cx.engine.shards.counts_at_once(hidden, worker.now.unix_ms)?))
+        Ok((locked, cx.engine.shards.key_count(cx.session.db, hidden, worker.now.unix_ms)?))
     });
     match admitted {
-        Ok((locked, counts)) => {
-            cx.worker.work.key_count = counts.db(cx.session.db).keys;
+        Ok((locked, keys)) => {
+            cx.worker.work.key_count = keys;
             Ok(locked)
         }
         Err(refusal) => Err(Retry::new(refusal, Scope::Walk)),

@@ -44,7 +44,7 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
     let mut lines = Lines::default();
     let mut each = |note: fn(&Db, u64, &mut Lines)| {
         for hash in hashes.clone() {
-            shards.try_lock_one(shards.of(hash), |shard| note(shard.db(db), hash, &mut lines));
+            shards.try_read_one(shards.of(hash), |shard| note(shard.db(db), hash, &mut lines));
         }
         lines.fetch();
     };
@@ -52,7 +52,7 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
     each(Db::note_entries);
     // Values of about 1 KB gain a tenth from a third pass. The first key's shard stands for all.
     let are_long = hashes.clone().next().and_then(|hash| {
-        shards.try_lock_one(shards.of(hash), |shard| shard.db(db).has_long_entries())
+        shards.try_read_one(shards.of(hash), |shard| shard.db(db).has_long_entries())
     });
     if are_long == Some(true) {
         each(|db, hash, _| db.prefetch_rest(hash));
@@ -65,7 +65,7 @@ pub(crate) fn fetch_elements(shards: &Shards, db: DbIndex, mut elements: Element
     for stage in [Stage::Buckets, Stage::Blocks] {
         // Small collections have nothing to fetch, and skip the second pass.
         elements.retain(|(key, element)| {
-            let large = shards.try_lock_one(shards.of(key.hash), |shard| {
+            let large = shards.try_read_one(shards.of(key.hash), |shard| {
                 shard.db(db).note_element(*key, element, stage, &mut lines)
             });
             large.unwrap_or(false)

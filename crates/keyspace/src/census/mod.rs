@@ -2,27 +2,32 @@
 //!
 //! DBSIZE and INFO must not visit every shard, and a write must not update a counter that all threads
 //! share. So the census keeps the sum, and each shard keeps its own part of it (`Shard::counted`).
-//! The first thread that locks a shard after its count marks it. A reader counts only the marked
+//! The first thread that changes a shard after its count marks it. A reader counts only the marked
 //! shards again, so its cost is at most that of the commands since the last reader.
 //!
 //! **Invariants**
 //! - The sum is that of the parts of all shards.
-//! - A shard without a mark is not locked for a change, and agrees with its part.
+//! - A shard without a mark agrees with its part. A command marks all its shards before it changes one.
 //! - A part changes, and a mark is removed, only under both the shard's lock and the sum's.
 //!
-//! Lock: the sum's mutex is a leaf.
+//! **DBSIZE** is exact at one moment. It holds the marked shards together only if they are few.
+//! Otherwise it takes a **cut**, as a snapshot does: it visits one shard at a time, and a command that
+//! comes first counts its own shards before it changes them.
+//!
+//! Locks: `cutting`, then shards, the sum, and the cut.
 
 mod counts;
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
 
 use ochre_base::clock::Millis;
+use ochre_base::padded::CachePadded;
 use ochre_base::slot_set::SlotSet;
 
 pub use self::counts::{DbCounts, KeyCounts};
 use crate::admission::Obstacle;
 use crate::lock::{Locked, ShardId, Shards};
-use crate::shard::Shard;
+use crate::shard::{DbIndex, Shard};
 use crate::sync::Ordering::SeqCst;
 use crate::sync::{AtomicU64, Mutex, MutexGuard, lock};
 
@@ -30,6 +35,8 @@ use crate::sync::{AtomicU64, Mutex, MutexGuard, lock};
 const WORD: ShardId = u64::BITS as ShardId;
 /// Number of calls of [`Shards::sample_ttls`] that together cover all shards.
 const SAMPLING_ROUNDS: usize = 8;
+/// The most shards that [`Shards::key_count`] holds together.
+const HELD_MAX: usize = 8;
 
 /// The sum of the shards' counts, and the marks of the shards that may differ from it.
 #[derive(Debug)]
@@ -38,6 +45,20 @@ pub(crate) struct Census {
     /// For each shard, a lower bound on its deadlines in Unix milliseconds. A mark resets it to 0.
     pub(crate) deadlines: Box<[std::sync::atomic::AtomicU64]>,
     sum: Mutex<Sum>,
+    /// The number of the running cut, or 0. Each write reads it.
+    running_cut: CachePadded<AtomicU64>,
+    /// The number of the last cut. Its lock is held during a cut.
+    cutting: Mutex<u64>,
+    cut: Mutex<Cut>,
+}
+
+/// A count of one database's keys, as they were when the cut began.
+#[derive(Debug, Default)]
+struct Cut {
+    number: u64,
+    db: DbIndex,
+    hidden: Option<SlotSet>,
+    keys: usize,
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +83,22 @@ impl Census {
             marks: (0..words).map(|_| AtomicU64::new(0)).collect(),
             deadlines: (0..shards).map(|_| 0.into()).collect(),
             sum: Mutex::default(),
+            running_cut: CachePadded::default(),
+            cutting: Mutex::default(),
+            cut: Mutex::default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn running_cut(&self) -> u64 {
+        self.running_cut.load(SeqCst)
+    }
+
+    /// Counts a shard's keys for the cut with this number, unless a later one has begun.
+    pub(crate) fn add_to_cut(&self, number: u64, shard: &Shard) {
+        let mut cut = lock(&self.cut);
+        if cut.number == number {
+            cut.keys += shard.view(cut.db).len_without(cut.hidden.as_ref());
         }
     }
 
@@ -113,26 +150,43 @@ impl Shards {
         lock(&self.census.sum).counts.clone()
     }
 
-    /// The counts of all shards at one moment. Fails if a shard stays busy after a short spin. The
+    /// The number of keys in a database at one moment. Fails if a shard stays busy after a short spin. The
     /// caller's runner must be in shared mode, because an exclusive command locks shards in any order.
-    pub fn counts_at_once(
+    pub fn key_count(
         &self,
+        db: DbIndex,
         hidden: Option<&SlotSet>,
         now_ms: Millis,
-    ) -> Result<KeyCounts, Obstacle> {
-        let mut ids = self.census.marked();
-        loop {
+    ) -> Result<usize, Obstacle> {
+        for id in self.uncounted(hidden) {
+            self.recount(id, now_ms)?;
+        }
+
+        let ids = self.census.marked();
+        if ids.len() <= HELD_MAX {
             let mut locked = self.lock_set_soon(ids.iter().copied())?;
             let mut sum = self.sum_for(hidden);
             // No mark is removed meanwhile. So if these are all, the other shards had none when
             // the reading began.
             if self.census.marked() == ids {
                 self.recount_all(&mut locked, &mut sum, now_ms);
-                return Ok(sum.counts.clone());
+                return Ok(sum.counts.db(db).keys);
             }
-            debug_assert!(!locked.holds_all(), "a locked shard has a mark");
-            ids = self.ids().collect();
         }
+
+        self.count_by_cut(db, hidden)
+    }
+
+    fn count_by_cut(&self, db: DbIndex, hidden: Option<&SlotSet>) -> Result<usize, Obstacle> {
+        let census = &self.census;
+        let mut number = lock(&census.cutting);
+        *number += 1;
+        *lock(&census.cut) = Cut { number: *number, db, hidden: hidden.cloned(), keys: 0 };
+
+        census.running_cut.store(*number, SeqCst);
+        let visited = self.ids().try_for_each(|id| self.join_cut(id, *number));
+        census.running_cut.store(0, SeqCst);
+        visited.map(|()| lock(&census.cut).keys)
     }
 
     /// Samples the TTLs of some shards again. Successive values of `round` cover all shards.

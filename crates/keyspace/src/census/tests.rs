@@ -45,7 +45,10 @@ fn the_census_agrees_with_a_model() {
         }
         drop(locked);
         let counts = match rng.below(30) {
-            0 => shards.counts_at_once(None, 1000).unwrap(),
+            0 => {
+                assert_eq!(shards.key_count(db, None, 1000), shards.count_by_cut(db, None));
+                shards.counts()
+            }
             1 => {
                 shards.uncounted(None).iter().for_each(|id| shards.recount(*id, 1000).unwrap());
                 shards.counts()
@@ -69,17 +72,19 @@ fn the_census_agrees_with_a_model() {
 }
 
 #[test]
-fn only_shards_that_were_locked_are_counted_again() {
+fn only_shards_that_may_have_changed_are_counted_again() {
     let shards = Shards::new(512);
-    drop(shards.lock_set(&[3, 70, 511]));
+    shards.lock_set(&[3, 70, 511]).shard_mut(70);
+    shards.lock_set(&[4]).shard(4);
+    shards.try_read_one(5, |_| ());
     assert_eq!(shards.uncounted(None), [3, 70, 511]);
     let busy = shards.lock_set(&[70]);
     assert!(shards.recount(3, 0).is_ok());
     assert!(shards.recount(70, 0).is_err());
-    assert!(shards.counts_at_once(None, 0).is_err());
+    assert!(shards.key_count(0, None, 0).is_err());
     drop(busy);
     assert_eq!(shards.uncounted(None), [70, 511]);
-    assert!(shards.counts_at_once(None, 0).is_ok());
+    assert!(shards.key_count(0, None, 0).is_ok());
     assert!(shards.uncounted(None).is_empty());
 }
 
@@ -101,8 +106,8 @@ fn a_key_that_moves_between_shards_is_counted_once() {
             is_over.store(true, Ordering::Relaxed);
         });
         while !is_over.load(Ordering::Relaxed) {
-            if let Ok(counts) = shards.counts_at_once(None, 0) {
-                assert_eq!(counts.keys(), 1);
+            for count in [shards.key_count(0, None, 0), shards.count_by_cut(0, None)] {
+                assert_eq!(count.unwrap_or(1), 1);
             }
         }
     });
