@@ -19,9 +19,8 @@ pub struct Environment {
     pub dir: PathBuf,
 }
 
-/// Upper bound on the default of `io-threads`. Beyond eight event loops, the network stack and
-/// memory are the bottleneck.
-pub const DEFAULT_THREADS_MAX: usize = 8;
+/// Upper bound on the default of `io-threads`. A higher one needs a measurement on such a machine.
+pub const DEFAULT_THREADS_MAX: usize = 16;
 
 /// A log notice about a value that was accepted but has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ fn defaults_match_redis() {
     let settings = Settings::of(&Config::new(&surroundings));
     assert_eq!(settings.port, 6379);
     assert_eq!(settings.bind, ["*", "-::*"]);
-    assert_eq!(settings.io_threads, 8);
+    assert_eq!(settings.io_threads, 16);
     assert_eq!(settings.dir, PathBuf::from("/srv"));
     assert_eq!(settings.maxmemory_policy, EvictionPolicy::NoEviction);
     assert_eq!(settings.slowlog, CommandLog { threshold: Some(10_000), entries_max: 128 });

@@ -83,7 +83,7 @@ pub(super) const ROWS: &[Directive] = &[
         count(1, 256, "threads"),
         "1",
         "Maximum number of event loops, each on its own thread. The load decides how many are \
-         active. The default is the number of cores, at most 8.",
+         active. The default is the number of cores, at most 16.",
     )
     .immutable(),
     row(
