@@ -37,6 +37,14 @@ pub(crate) fn start(announced: &'static str, head: &'static [u8]) -> u16 {
 }
 
 fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Result<()> {
+    await_psync(stream)?;
+    write!(stream, "+FULLRESYNC {} 1\r\n${announced}\r\n", "a".repeat(40))?;
+    stream.write_all(head)?;
+    stream.write_all(&vec![b'x'; SENT_BYTES])
+}
+
+/// Answers a replica's handshake, up to its PSYNC.
+pub(super) fn await_psync(stream: &mut TcpStream) -> std::io::Result<()> {
     let mut heard = Vec::new();
     let mut answered = 0;
     loop {
@@ -48,9 +56,7 @@ fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Re
         heard.extend_from_slice(&block[..count]);
         let text = String::from_utf8_lossy(&heard);
         if text.contains("PSYNC") {
-            write!(stream, "+FULLRESYNC {} 1\r\n${announced}\r\n", "a".repeat(40))?;
-            stream.write_all(head)?;
-            return stream.write_all(&vec![b'x'; SENT_BYTES]);
+            return Ok(());
         }
         // Each command begins with the number of its arguments.
         let commands = text.lines().filter(|line| line.starts_with('*')).count();

@@ -2,10 +2,12 @@
 //!
 //! Automatic failovers are in `sentinel` and `cluster`.
 
+mod back_pressure;
 mod diskless;
 pub(crate) mod false_primary;
 mod group;
 mod link_cuts;
+mod parallel;
 mod primary;
 mod propagation;
 pub(crate) mod relay;

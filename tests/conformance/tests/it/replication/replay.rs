@@ -3,7 +3,7 @@
 //! The command generator runs against a primary without active expiry, so expired keys and fields stay
 //! stored until a command finds them. The primary's data must equal that of four copies:
 //!
-//! - a replica that has seen every command;
+//! - a replica that has seen every command, and applies in parallel;
 //! - a replica that in some rounds gets a full synchronization between two commands;
 //! - a server that starts on the AOF, which is rewritten at the same points;
 //! - a server that starts on a snapshot.
@@ -46,7 +46,8 @@ impl Deployment {
     fn start() -> Self {
         let primary = ochre(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
         let client = primary.client();
-        let mut all = Self { primary, client, replica: ochre(&[]), late_replica: ochre(&[]) };
+        let replica = ochre(&super::parallel::SMALL_WINDOWS);
+        let mut all = Self { primary, client, replica, late_replica: ochre(&[]) };
         all.run("DEBUG SET-ACTIVE-EXPIRE 0");
         all.run(OTHER_DEFAULTS);
 

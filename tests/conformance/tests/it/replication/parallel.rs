@@ -1,0 +1,314 @@
+//! Parallel apply shows only prefixes of the primary's history: I9, I10, I31.
+//!
+//! A real primary's stream is recorded, and played to a replica at full speed. Each look at that
+//! replica gives an offset and a digest. A replica with one thread then gets the stream up to each
+//! of those offsets, and must have the same digests.
+
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+
+use ochre_testkit::generator::dataset::Dataset;
+use ochre_testkit::generator::{self, Connection, Generator, SHORT_TTL};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
+
+use super::false_primary::await_psync;
+use super::replay::copy;
+use super::replica::{await_link, follow, ochre};
+use crate::{PrintSeed, seed};
+
+/// Options with which even a few commands make a window.
+pub(super) const SMALL_WINDOWS: [&str; 4] = ["--io-threads", "3", "--io-threads-shuffle", "yes"];
+const USUAL_WINDOWS: [&str; 2] = ["--io-threads", "4"];
+/// Number of the keys that get successive numbers in turn.
+const RING: usize = 24;
+/// Bytes that a replica gets at once.
+const BURST: usize = 400_000;
+
+/// Records the stream that `work` causes on a new primary.
+fn record(program: &Program, work: impl FnOnce(&mut Client)) -> Vec<u8> {
+    let primary = Server::start(program, &["--enable-debug-command", "yes"]);
+    let mut link = primary.client();
+    // Redis refuses SYNC while the reply to the login is pending.
+    link.line("PING");
+    link.send(&["SYNC"]);
+    let mut header = String::new();
+    while !header.ends_with("\r\n") {
+        header.push(link.raw(1)[0].into());
+    }
+    link.raw(header.trim()[1..].parse().expect(&header));
+
+    let mut client = primary.client();
+    work(&mut client);
+    link.raw(offset(&mut client))
+}
+
+/// Writes to the ring, with transactions and commands across shards and databases between.
+fn turn_ring(client: &mut Client, steps: std::ops::Range<usize>) {
+    let mut lines = vec!["SELECT 0".to_owned()];
+    for n in steps {
+        let [a, b] = [n * 7 % 1009, n * 11 % 1013];
+        lines.push(format!("SET ring:{} {n}", n % RING));
+        lines.push(match n % 10 {
+            0 => format!("MULTI; RPUSH list:{a} {n}; APPEND text:{b} {n}; PUBLISH news {n}; EXEC"),
+            1 => format!("LMOVE list:{a} list:{b} LEFT RIGHT"),
+            2 => format!("MSET text:{a} {n} text:{b} {n}"),
+            3 => format!("SELECT 1; APPEND text:{a} {n}; SELECT 0"),
+            4 => format!("HSET doc:{} n {n}", a % 50),
+            5 => format!("XADD log:{} {n} f v", a % 8),
+            _ => format!("APPEND text:{a} {n}"),
+        });
+    }
+    client.pipeline(&Vec::from_iter(lines.join("; ").split("; ").map(line::words)));
+}
+
+/// The ring, the generator's commands, an index, and commands on whole databases.
+fn generated_stream(seed: u64) -> Vec<u8> {
+    let stream = record(&Program::Ochre, |client| {
+        let mut rows = generator::rows(client);
+        rows.retain(|row| !generator::is_global(row));
+        let mut generator = Generator::new(&rows, seed);
+
+        for (round, global) in ["SWAPDB 1 2", "FLUSHALL", "SWAPDB 1 2"].iter().enumerate() {
+            generator.prepare(150, client);
+            generator.run_cases(client);
+            generator.run_random(client);
+            client.line("SELECT 0");
+            client.line("FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC SORTABLE");
+            turn_ring(client, round * 8000..(round + 1) * 8000);
+            client.line(global);
+        }
+    });
+    time::sleep(SHORT_TTL);
+    stream
+}
+
+fn offset(client: &mut Client) -> usize {
+    client.info("replication", "master_repl_offset").parse().unwrap()
+}
+
+/// A server's offset and digest at one moment.
+fn look(server: &Server) -> (usize, String) {
+    let commands = ["MULTI", "INFO replication", "DEBUG DIGEST", "EXEC"].map(line::words);
+    let replies = server.client().pipeline(&commands);
+    let Some([info, digest]) = replies[3].items() else { panic!("{replies:?}") };
+
+    let info = String::from_utf8_lossy(info.bytes().unwrap());
+    let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
+    (offset.unwrap().parse().unwrap(), line::show(digest))
+}
+
+/// Like [`look`], for a replica that starts on a copy of a server's file.
+fn look_at_file(server: &Server, file: &str) -> (usize, String) {
+    let dir = TempDir::new("prefix");
+    copy(&server.dir().join(file), &dir.join(file));
+    let is_aof = if file == "appendonlydir" { "yes" } else { "no" };
+    let options =
+        format!("--appendonly {is_aof} --enable-debug-command yes --replicaof 127.0.0.1 1");
+    look(&dir.server(&Vec::from_iter(options.split(' '))))
+}
+
+/// A replica whose primary is the test.
+struct Replica<'s> {
+    server: Server,
+    client: Client,
+    link: TcpStream,
+    stream: &'s [u8],
+    sent: usize,
+}
+
+impl<'s> Replica<'s> {
+    fn start(stream: &'s [u8], options: &[&str]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = ochre(options);
+        let mut client = server.client();
+        client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+        client.line(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().unwrap().port()));
+
+        let (mut link, _) = listener.accept().unwrap();
+        await_psync(&mut link).unwrap();
+        write!(link, "+FULLRESYNC {} 0\r\n$18\r\n", "a".repeat(40)).unwrap();
+        link.write_all(b"REDIS0009\xff\0\0\0\0\0\0\0\0").unwrap();
+        await_link(&mut client);
+        Self { server, client, link, stream, sent: 0 }
+    }
+
+    fn send_up_to(&mut self, end: usize) {
+        self.link.write_all(&self.stream[self.sent..end]).unwrap();
+        self.sent = end;
+    }
+
+    fn apply_up_to(&mut self, end: usize) {
+        self.send_up_to(end);
+        wait_until("the replica has applied all", || offset(&mut self.client) == end);
+    }
+
+    /// Lets the replica begin to apply so many bytes, which have all arrived.
+    fn burst(&mut self, bytes: usize) {
+        self.client.line("CLIENT PAUSE 100000 WRITE");
+        self.send_up_to(self.stream.len().min(self.sent + bytes));
+        let sent = self.sent.to_string();
+        wait_until("all has arrived", || {
+            self.client.info("replication", "slave_read_repl_offset") == sent
+        });
+        self.client.line("CLIENT UNPAUSE");
+
+        let before = offset(&mut self.client);
+        while before + BURST / 2 < self.sent && offset(&mut self.client) == before {}
+    }
+
+    fn assert_parallel(&mut self) {
+        assert_ne!(self.client.info("stats", "parallel_apply_commands"), "0");
+    }
+}
+
+/// Checks the looks against a replica with one thread, and returns that replica.
+fn assert_prefixes(stream: &[u8], mut looks: Vec<(usize, String)>) -> Replica<'_> {
+    let mut reference = Replica::start(stream, &["--io-threads", "1"]);
+    looks.sort();
+    for seen in looks {
+        reference.apply_up_to(seen.0);
+        assert_eq!(seen, look(&reference.server));
+    }
+    reference
+}
+
+/// Reads the ring without exclusive mode. A prefix has successive numbers there.
+fn assert_ring_is_whole(client: &mut Client) {
+    let keys = String::from_iter((0..RING).map(|at| format!(" ring:{at}")));
+    let reply = client.line(&format!("MGET{keys}"));
+    let values = reply.items().unwrap().iter().filter_map(Value::bytes);
+    let mut numbers =
+        Vec::from_iter(values.map(|it| str::from_utf8(it).unwrap().parse::<u32>().unwrap()));
+
+    numbers.sort_unstable();
+    assert!(numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{numbers:?}");
+}
+
+fn assert_readers_see_prefixes(stream: &[u8], options: &[&str]) {
+    let mut replica = Replica::start(stream, options);
+    let chained = ochre(&SMALL_WINDOWS);
+    follow(&mut chained.client(), &replica.server);
+    await_link(&mut chained.client());
+
+    let mut looks = Vec::new();
+    while replica.sent < stream.len() {
+        replica.burst(2 * BURST);
+        replica.client.line("BGSAVE");
+        (0..30).for_each(|_| assert_ring_is_whole(&mut replica.client));
+        looks.extend([look(&replica.server), look(&chained)]);
+
+        wait_until("the save", || {
+            replica.client.info("persistence", "rdb_bgsave_in_progress") == "0"
+        });
+        looks.push(look_at_file(&replica.server, "dump.rdb"));
+    }
+    replica.apply_up_to(stream.len());
+    replica.assert_parallel();
+    looks.push(look(&replica.server));
+
+    let mut reference = assert_prefixes(stream, looks);
+    let query = "FT.SEARCH docs @n:[0,+inf] SORTBY n NOCONTENT LIMIT 0 100";
+    assert_eq!(replica.client.line(query), reference.client.line(query));
+    let data = Dataset::read(&mut reference.client);
+    assert_eq!(Dataset::read(&mut replica.client).differences(&data), [""; 0]);
+}
+
+#[test]
+fn readers_snapshots_and_a_chained_replica_see_prefixes() {
+    let seed = PrintSeed(seed());
+    let stream = generated_stream(seed.0);
+    assert_readers_see_prefixes(&stream, &SMALL_WINDOWS);
+    assert_readers_see_prefixes(&stream, &USUAL_WINDOWS);
+}
+
+#[test]
+fn the_stream_of_redis_is_applied_in_parallel() {
+    let stream = record(&Program::Redis7, |client| turn_ring(client, 0..12_000));
+    assert_readers_see_prefixes(&stream, &USUAL_WINDOWS);
+}
+
+#[test]
+fn a_promotion_a_shutdown_and_a_crash_leave_a_prefix() {
+    let seed = PrintSeed(seed());
+    let stream = generated_stream(seed.0);
+
+    let looks = ["promotion", "shutdown", "crash"].map(|event| {
+        let mut replica = Replica::start(&stream, &SMALL_WINDOWS);
+        replica.client.line("CONFIG SET appendonly yes");
+        for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+            wait_until(field, || replica.client.info("persistence", field) == "0");
+        }
+        replica.burst(BURST);
+        replica.burst(stream.len());
+        replica.assert_parallel();
+
+        match event {
+            "promotion" => {
+                replica.client.line("REPLICAOF NO ONE");
+                look(&replica.server)
+            }
+            "shutdown" => {
+                replica.client.send(&["SHUTDOWN", "SAVE"]);
+                assert_eq!(replica.server.await_exit(), Some(0));
+                look_at_file(&replica.server, "dump.rdb")
+            }
+            _ => {
+                replica.server.kill();
+                look_at_file(&replica.server, "appendonlydir")
+            }
+        }
+    });
+    assert_prefixes(&stream, looks.into());
+}
+
+#[test]
+fn pushes_keep_the_order_of_the_stream_and_blocked_readers_are_served() {
+    let stream = record(&Program::Ochre, |client| turn_ring(client, 0..5000));
+
+    let [parallel, serial] = ["4", "1"].map(|threads| {
+        let options = ["--io-threads", threads, "--notify-keyspace-events", "KA"];
+        let mut replica = Replica::start(&stream, &options);
+        let mut listener = replica.server.client();
+        for line in ["HELLO 3", "CLIENT TRACKING ON BCAST", "PSUBSCRIBE *"] {
+            listener.line(line);
+        }
+        let mut reader = replica.server.client();
+        reader.send(&line::words("XREAD COUNT 1 BLOCK 0 STREAMS log:1 $"));
+        wait_until("it blocks", || replica.client.info("clients", "blocked_clients") == "1");
+
+        replica.burst(stream.len());
+        replica.apply_up_to(stream.len());
+        assert_eq!(replica.client.info("stats", "parallel_apply_commands") == "0", threads == "1");
+
+        // A read of data waits for the end of the last window.
+        replica.client.line("DEBUG DIGEST");
+        listener.send(&["QUIT"]);
+        (listener.until_closed(), reader.reply())
+    });
+    assert!(serial.0.len() > stream.len() && parallel == serial);
+}
+
+#[test]
+fn a_replica_that_keeps_up_stays_on_one_thread() {
+    let stream = record(&Program::Ochre, |client| turn_ring(client, 0..600));
+    let mut replica = Replica::start(&stream, &USUAL_WINDOWS);
+    replica.apply_up_to(stream.len());
+    assert_eq!(replica.client.info("stats", "parallel_apply_commands"), "0");
+}
+
+#[test]
+fn nothing_of_a_window_with_a_failed_write_is_acknowledged() {
+    let command = |n| {
+        let (name, key) = if n == 100 { ("LPUSH", 0) } else { ("SETNX", n) };
+        format!("*3\r\n$5\r\n{name}\r\n$8\r\nkey:{key:04}\r\n$5\r\nvalue\r\n")
+    };
+    let stream = String::from_iter((0..8000).map(command)).into_bytes();
+
+    let mut replica = Replica::start(&stream, &USUAL_WINDOWS);
+    replica.burst(stream.len());
+    replica.apply_up_to(stream.len());
+    replica.assert_parallel();
+    assert_eq!(replica.client.integer("DBSIZE"), 7999);
+    assert_eq!(replica.client.info("replication", "replica_diverged_at_offset"), "0");
+}
