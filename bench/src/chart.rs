@@ -91,6 +91,8 @@ pub(crate) fn svg(title: &str, better: &str, bars: &[Bar]) -> String {
 #[derive(Debug)]
 pub(crate) struct Panel {
     pub(crate) title: String,
+    /// The text after each number of the horizontal axis.
+    pub(crate) x_unit: &'static str,
     pub(crate) lines: Vec<Vec<(f64, f64)>>,
 }
 
@@ -144,6 +146,9 @@ fn panel_svg(panel: &Panel) -> String {
     };
     let xs = range(|point| point.0);
     let ys = range(|point| point.1);
+    // A narrow range would have no tick.
+    let xs = (xs.0, xs.1.max(2.0 * xs.0));
+    let ys = (ys.0.min(ys.1 / 2.5), ys.1);
     let at = |(low, high): (f64, f64), value: f64| (value / low).log(high / low);
     let x = |value| MARGIN + at(xs, value) * (PANEL.0 - 2.0 * MARGIN);
     let y = |value| PANEL.1 - MARGIN - at(ys, value) * (PANEL.1 - MARGIN - 30.0);
@@ -158,10 +163,11 @@ fn panel_svg(panel: &Panel) -> String {
             x(xs.1),
         );
     }
+    let x_unit = panel.x_unit;
     for across in ticks(xs) {
         let _ = writeln!(
             out,
-            "<text x='{:.1}' y='{:.1}' dy='18' text-anchor='middle'>{across}/s</text>",
+            "<text x='{:.1}' y='{:.1}' dy='18' text-anchor='middle'>{across}{x_unit}</text>",
             x(across),
             y(ys.0)
         );

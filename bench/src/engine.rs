@@ -13,11 +13,11 @@ use std::process::Command;
 use std::thread;
 
 /// Workloads with their minimum speed-up on two threads.
-const WORKLOADS: [(&str, f64); 4] =
-    [("uniform", 1.8), ("hot", 0.8), ("mset", 1.6), ("script", 1.7)];
+const WORKLOADS: [(&str, f64); 5] =
+    [("uniform", 1.8), ("logged", 1.7), ("hot", 0.8), ("mset", 1.6), ("script", 1.7)];
 
 const NOTES: &str = "Commands in batches of 16, without sockets, on a million keys. `uniform`: GET \
-    and SET of any key; `hot`: INCR of one key; `mset`: MSET of ten keys; `script`: EVAL of three calls on \
+    and SET of any key; `logged`: SET with the replication log on; `hot`: INCR of one key; `mset`: MSET of ten keys; `script`: EVAL of three calls on \
     two declared keys. Ratios: commands/s of two threads by those of one, and of two processes of one thread \
     each, with keys of their own, by the same: what the machine gives at best. Medians of rounds with their \
     quartiles. The peer has no part in it.\n";

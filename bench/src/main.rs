@@ -1,7 +1,7 @@
 //! Ochre and a peer side by side, on one machine, in one run.
 //!
 //! ```text
-//! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [memory] [engine] [growth] [expiry]
+//! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry]
 //!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
@@ -10,6 +10,7 @@
 //!   ([`tls`]);
 //! * `loops`: the default number of event loops beside one and sixteen, also for scripts, DBSIZE and INFO ([`loops`]);
 //! * `rates`: CPU time and latency at fixed request rates, from a light load to saturation ([`rates`]);
+//! * `scale`: throughput from one event loop to all cores, with an AOF, replicas, a memory limit and more ([`scale`]);
 //! * `memory`: bytes for each shape of data ([`memory`]);
 //! * `engine`: the engine without sockets, one thread against two ([`engine`]);
 //! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);
@@ -59,6 +60,7 @@ mod prose;
 mod rates;
 mod replication;
 mod report;
+mod scale;
 mod slow;
 mod speed;
 mod stats;
@@ -84,6 +86,7 @@ fn main() -> Result<()> {
             options::Part::Families => speed::run_families(&options)?,
             options::Part::Loops => loops::run(&options)?,
             options::Part::Rates => rates::run(&options)?,
+            options::Part::Scale => scale::run(&options)?,
             options::Part::Memory => memory::run(&options)?,
             options::Part::Engine => engine::run(&options)?,
             options::Part::Growth => growth::run(&options)?,

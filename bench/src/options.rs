@@ -7,7 +7,7 @@ use ochre_testkit::server::{in_path, peer_binary};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [rates] [memory] [engine] [growth] [expiry] [eviction] \
+const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry] [eviction] \
     [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
@@ -17,6 +17,7 @@ pub(crate) enum Part {
     Families,
     Loops,
     Rates,
+    Scale,
     Memory,
     Engine,
     Growth,
@@ -35,11 +36,12 @@ pub(crate) enum Part {
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 19] = [
+const PARTS: [(&str, Part); 20] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
     ("rates", Part::Rates),
+    ("scale", Part::Scale),
     ("memory", Part::Memory),
     ("engine", Part::Engine),
     ("growth", Part::Growth),

@@ -84,6 +84,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             let line = |at: usize| rows.iter().map(|(rate, row)| (*rate, of(&row[at]))).collect();
             Panel {
                 title: format!("{workload}: {title}"),
+                x_unit: "/s",
                 lines: (0..servers.len()).map(line).collect(),
             }
         };

@@ -56,6 +56,8 @@ const SCRIPT: &str = "redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEY
 enum Workload {
     /// Alternating GET and SET of random keys.
     Uniform,
+    /// SET of random keys, with the replication log on.
+    Logged,
     /// INCR of one key.
     Hot,
     /// MSET of ten keys.
@@ -71,7 +73,7 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
         ["grow", keys] => keys.parse().map_err(anyhow::Error::from).and_then(grow),
         [name, threads, seconds] => measure(name, threads, seconds),
         _ => Err(anyhow::anyhow!(
-            "--in-process (uniform|hot|mset|script) THREADS SECONDS, or --in-process grow KEYS"
+            "--in-process (uniform|logged|hot|mset|script) THREADS SECONDS, or --in-process grow KEYS"
         )),
     };
     match result {
@@ -144,6 +146,7 @@ impl Driver {
 fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     let workload = match name {
         "uniform" => Workload::Uniform,
+        "logged" => Workload::Logged,
         "hot" => Workload::Hot,
         "mset" => Workload::Mset,
         "script" => Workload::Script,
@@ -159,6 +162,10 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     let value = [b'x'; VALUE];
     for key in 0..KEYS {
         filler.run(&request(&[b"SET", &key_name(key), &value]));
+    }
+
+    if workload == Workload::Logged {
+        parts.engine.log.turn_on();
     }
 
     let ready = Barrier::new(threads + 1);
@@ -233,7 +240,7 @@ fn batch(workload: Workload, rng: &mut Rng) -> Vec<u8> {
         let mut key = || key_name(rng.below(KEYS));
         let one = match workload {
             Workload::Uniform if i % 2 == 0 => request(&[b"GET", &key()]),
-            Workload::Uniform => request(&[b"SET", &key(), &value]),
+            Workload::Uniform | Workload::Logged => request(&[b"SET", &key(), &value]),
             Workload::Hot => request(&[b"INCR", b"counter"]),
             Workload::Mset => {
                 let keys: Vec<_> = (0..10).map(|_| key()).collect();
