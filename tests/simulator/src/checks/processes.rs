@@ -68,7 +68,10 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     let role = |life: &Life, time| life.state_at(time).map(|state| state.role);
     let replicas = plan.server_nodes().filter_map(|other| history.life_at(other, asked));
     let replicas = Vec::from_iter(replicas.filter(|other| {
-        role(other, asked) == Some(Role::Replica) && other.primary_at(asked) == Some(node)
+        // An earlier signal may have begun the hand-over.
+        let times = [asked.saturating_sub(seconds(1)), asked];
+        times.iter().any(|time| role(other, *time) == Some(Role::Replica))
+            && other.primary_at(asked) == Some(node)
     }));
     // The primaries of a new cluster still raise their epochs, and may pass the winner's.
     let is_new_cluster = plan.topology == Topology::Cluster && asked < seconds(4);
