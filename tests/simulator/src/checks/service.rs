@@ -5,7 +5,7 @@ use std::time::Duration;
 use ochre_base::trace::Trace;
 
 use super::Verdict;
-use crate::history::{Cause, History, before};
+use crate::history::{Cause, History, before, is};
 use crate::kubernetes::Kubernetes;
 use crate::operator::Order;
 use crate::plan::Plan;
@@ -44,7 +44,10 @@ pub(super) fn check(plan: &Plan, kubernetes: Kubernetes, history: &History, verd
             let mut troubles =
                 troubles.filter(|it| ![Cause::Operator, Cause::Forced].contains(&it.cause));
             let has_excuse = troubles.any(|it| [replica, life.node].contains(&it.node));
-            if *bytes < kubernetes.replica_limit / 2 && !has_excuse {
+            // A snapshot brings no log with it.
+            let has_new_log =
+                life.emits(is!(Trace::FullSyncFinished), before(event.time, seconds(2)));
+            if *bytes < kubernetes.replica_limit / 2 && !has_excuse && !has_new_log {
                 let text = format!("node {} lacks {bytes} bytes for node {replica}", life.node);
                 verdict.broken("full-sync", event.time, text);
             }
