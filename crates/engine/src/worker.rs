@@ -136,18 +136,8 @@ pub(crate) struct ReplayOutcome {
     pub(crate) refusal: Option<String>,
     /// The error of the last command, if it failed.
     pub(crate) error: Option<String>,
-    /// In a lane: the effects that wait for the end of the window.
-    pub(crate) deferred: Vec<Deferred>,
-}
-
-/// The effects of one command of a lane that other clients would notice.
-#[derive(Debug)]
-pub(crate) struct Deferred {
-    /// A number that orders the commands. In a lane, it is the command's index.
-    pub(crate) position: usize,
-    pub(crate) pushes: Option<Box<Pushes>>,
-    /// Changed keys that have blocked clients.
-    pub(crate) ready: Vec<(DbIndex, Vec<u8>)>,
+    /// In a lane: the pushes that wait for the end of the window, each with its command's index.
+    pub(crate) deferred: Vec<(usize, Box<Pushes>)>,
 }
 
 /// A call that was answered with an error, for the statistics.

@@ -479,6 +479,11 @@ impl Shard {
         queues.flat_map(|(_, queue)| queue).filter(|waiter| !waiter.is_claimed())
     }
 
+    /// The names of the keys with blocked clients, in all databases.
+    pub fn awaited_names(&self) -> impl Iterator<Item = &[u8]> {
+        self.waiters.keys().map(|(_, name)| &**name)
+    }
+
     /// Number of keys with blocked clients.
     pub fn awaited_keys(&self) -> usize {
         self.waiters.len()

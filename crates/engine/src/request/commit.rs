@@ -21,7 +21,7 @@ use crate::actions::{events, group, tracking};
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::state::mailbox::{Message, Pusher};
-use crate::worker::{Caller, Deferred, Worker};
+use crate::worker::{Caller, Worker};
 
 /// Makes all pending effects visible to other clients. `db` is the database that is selected
 /// afterwards.
@@ -55,14 +55,14 @@ pub(crate) fn commit(
     }
 }
 
-/// Keeps a lane's pushes and ready keys for the commit of its window.
+/// Keeps a lane's pushes for the commit of its window.
 #[cold]
 fn defer(worker: &mut Worker) {
-    worker.replay_outcome.deferred.push(Deferred {
-        position: worker.replay_outcome.count,
-        pushes: worker.work.pushes.take(),
-        ready: std::mem::take(&mut worker.work.ready),
-    });
+    // A window writes no key of a blocked client, so these keys have only waiters that have ended.
+    worker.work.ready.clear();
+
+    let outcome = &mut worker.replay_outcome;
+    outcome.deferred.extend(worker.work.pushes.take().map(|pushes| (outcome.count, pushes)));
 }
 
 #[inline(never)]

@@ -1,10 +1,11 @@
 //! Lanes, which run the parts of a window, and their threads.
 //!
 //! A lane is a worker with a session of its own, so its commands take the usual path. Its runner is
-//! a delegate, and its commits defer all that others could notice.
+//! a delegate, and its commits defer their pushes.
 //!
 //! A lane travels to its thread and back through channels. A lane without a thread runs on the caller's.
 
+use ochre_command::pending::Pushes;
 use ochre_keyspace::shard::DbIndex;
 use ochre_os::channel::{Receiver, SendError, Sender, channel};
 use ochre_resp::{Output, Parser};
@@ -16,7 +17,7 @@ use crate::request::batch::process;
 use crate::request::replayed::allow_all;
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
-use crate::worker::{Deferred, Worker};
+use crate::worker::Worker;
 
 #[derive(Debug)]
 struct Lane {
@@ -109,8 +110,8 @@ impl LaneThread {
 /// What the lanes leave to the commit of their window.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The deferred effects, in the stream's order.
-    pub(super) deferred: Vec<Deferred>,
+    /// The deferred pushes in the stream's order, each with the offset of its record.
+    pub(super) deferred: Vec<(usize, Box<Pushes>)>,
     /// The error after which nothing more may be applied, if any.
     pub(super) refusal: Option<String>,
 }
@@ -172,12 +173,12 @@ impl Lanes {
         let mut outcome = Outcome::default();
         for lane in &mut self.lanes {
             let own = std::mem::take(&mut lane.worker.replay_outcome);
-            let place = |it: Deferred| Deferred { position: lane.offsets[it.position], ..it };
+            let place = |(index, pushes): (usize, _)| (lane.offsets[index], pushes);
             outcome.deferred.extend(own.deferred.into_iter().map(place));
             outcome.refusal = outcome.refusal.or(own.refusal);
         }
 
-        outcome.deferred.sort_by_key(|deferred| deferred.position);
+        outcome.deferred.sort_by_key(|(offset, _)| *offset);
         outcome
     }
 }

@@ -1,7 +1,7 @@
 //! Parallel apply: runs the primary's stream, or an AOF, on several threads.
 //!
 //! ```text
-//! input ──> window ──> lane 0, on this thread ──> join ──> log, pushes, blocked clients
+//! input ──> window ──> lane 0, on this thread ──> join ──> log, pushes
 //!                  └─> lane 1, lane 2, ...    ──┘
 //! ```
 //!
@@ -14,7 +14,7 @@
 //! Its commit appends all its bytes to the log, and then releases the lanes' pushes in the stream's order.
 //!
 //! **A window never waits.** If a slow command runs, or a client has waited twice, its commands run
-//! on this thread alone, beside the clients.
+//! on this thread alone, beside the clients. So they do if they write a key that a client is blocked on.
 //!
 //! **Failure.** A command that fails in a lane is a divergence at the window's first offset, so
 //! nothing of the window is acknowledged. The lanes still finish, so that data and log agree.
@@ -26,14 +26,17 @@ mod lane;
 mod tests;
 mod window;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ochre_base::slot::hash_key;
 use ochre_keyspace::lock::Locked;
 use ochre_resp::Parser;
 
 use self::lane::Lanes;
 use self::window::{Scanner, Window};
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
 use crate::request::batch::{Processed, must_stop, process};
 use crate::request::commit::commit;
@@ -124,16 +127,17 @@ impl ParallelApply {
         }
 
         self.backoff = 0;
-        let Some(mut locked) = admit_window(cx) else {
+        let Some(mut locked) = admit_window(cx, window) else {
             cx.worker.runner.leave();
             return false;
         };
 
+        let horizon = cx.engine.channels.newest();
         self.lanes.run(cx.engine);
 
         cx.session.select(window.last_db().unwrap_or(cx.session.db));
         replayed::begin(cx, None, &input[window.range()]);
-        self.commit(cx, &mut locked);
+        self.commit(cx, &mut locked, horizon);
         drop(locked);
         cx.worker.runner.leave();
 
@@ -141,19 +145,19 @@ impl ParallelApply {
         true
     }
 
-    /// Logs the window, and then releases what its commands have deferred.
-    fn commit(&mut self, cx: &mut Context<'_>, locked: &mut Locked<'static>) {
+    /// Logs the window, and then releases its pushes. `horizon` is the newest subscription before it.
+    fn commit(&mut self, cx: &mut Context<'_>, locked: &mut Locked<'static>, horizon: u64) {
         let outcome = self.lanes.take_outcome();
         let db = cx.session.db;
         cx.worker.work.writer = cx.session.id();
         commit(cx.engine, cx.worker, locked, db);
 
-        for deferred in outcome.deferred {
-            if !deferred.ready.is_empty() {
-                locked.widen_all();
+        for (_, mut pushes) in outcome.deferred {
+            // A later subscriber would get the messages of some lanes, and miss those of others.
+            for (own_horizon, _) in &mut pushes.notices {
+                *own_horizon = horizon.min(*own_horizon);
             }
-            cx.worker.work.pushes = deferred.pushes;
-            cx.worker.work.ready = deferred.ready;
+            cx.worker.work.pushes = Some(pushes);
             commit(cx.engine, cx.worker, locked, db);
         }
 
@@ -173,13 +177,29 @@ fn run_here(
     Processed { consumed: start + done.consumed, ..done }
 }
 
-/// Takes exclusive mode for a window, if that needs no wait.
-fn admit_window(cx: &mut Context<'_>) -> Option<Locked<'static>> {
+/// Takes exclusive mode for a window, if it can run now.
+fn admit_window(cx: &mut Context<'_>, window: &Window) -> Option<Locked<'static>> {
     cx.worker.enter(cx.engine);
     if cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off {
         return None;
     }
-    admit::command(cx, Scope::Exclusive).ok()
+
+    let locked = admit::command(cx, Scope::Exclusive).ok()?;
+    (!writes_awaited_key(cx.engine, window)).then_some(locked)
+}
+
+/// Whether a client is blocked on one of a window's keys. It must be served by the first write, and
+/// from a prefix: the next one may delete what it waits for.
+fn writes_awaited_key(engine: &Engine, window: &Window) -> bool {
+    if engine.blocked_clients() == 0 {
+        return false;
+    }
+
+    let mut awaited = BTreeSet::new();
+    for id in engine.shards.ids() {
+        engine.shards.visit(id, |shard| awaited.extend(shard.awaited_names().map(hash_key)));
+    }
+    window.keys().any(|hash| awaited.contains(&hash))
 }
 
 fn count(cx: &mut Context<'_>, commands: usize) {

@@ -13,7 +13,6 @@ use std::ops::Range;
 
 use ochre_base::key_hasher::KeyHasher;
 use ochre_base::num::parse_i64;
-use ochre_base::plant;
 use ochre_command::Key;
 use ochre_command::spec::Flags;
 use ochre_keyspace::shard::DbIndex;
@@ -54,7 +53,6 @@ impl KeySets {
     }
 
     fn join(&mut self, key: u64, other: u64) {
-        plant!(UnorderedLanes, return);
         let root = self.root(key);
         let other_root = self.root(other);
         if root != other_root {
@@ -89,6 +87,12 @@ impl Window {
     /// The records in order, each with a key hash that is the same for all records of its set.
     pub(super) fn records(&mut self) -> impl Iterator<Item = (&Record, u64)> {
         self.records.iter().map(|record| (record, self.sets.root(record.key.unwrap_or(0))))
+    }
+
+    /// Hashes that include those of all keys of the window.
+    pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
+        let joined = self.sets.0.iter().flat_map(|(key, parent)| [*key, *parent]);
+        self.records.iter().filter_map(|record| record.key).chain(joined)
     }
 
     fn clear(&mut self) {

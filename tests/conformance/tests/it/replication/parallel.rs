@@ -263,7 +263,7 @@ fn a_promotion_a_shutdown_and_a_crash_leave_a_prefix() {
 }
 
 #[test]
-fn pushes_keep_the_order_of_the_stream_and_blocked_readers_are_served() {
+fn pushes_keep_the_order_of_the_stream() {
     let stream = record(&Program::Ochre, |client| turn_ring(client, 0..5000));
 
     let [parallel, serial] = ["4", "1"].map(|threads| {
@@ -273,9 +273,6 @@ fn pushes_keep_the_order_of_the_stream_and_blocked_readers_are_served() {
         for line in ["HELLO 3", "CLIENT TRACKING ON BCAST", "PSUBSCRIBE *"] {
             listener.line(line);
         }
-        let mut reader = replica.server.client();
-        reader.send(&line::words("XREAD COUNT 1 BLOCK 0 STREAMS log:1 $"));
-        wait_until("it blocks", || replica.client.info("clients", "blocked_clients") == "1");
 
         replica.burst(stream.len());
         replica.apply_up_to(stream.len());
@@ -284,9 +281,48 @@ fn pushes_keep_the_order_of_the_stream_and_blocked_readers_are_served() {
         // A read of data waits for the end of the last window.
         replica.client.line("DEBUG DIGEST");
         listener.send(&["QUIT"]);
-        (listener.until_closed(), reader.reply())
+        listener.until_closed()
     });
-    assert!(serial.0.len() > stream.len() && parallel == serial);
+    assert!(serial.len() > stream.len() && parallel == serial);
+}
+
+#[test]
+fn a_client_that_subscribes_during_a_window_misses_no_later_message() {
+    let stream = record(&Program::Ochre, |client| turn_ring(client, 0..20_000));
+    let mut replica = Replica::start(&stream, &USUAL_WINDOWS);
+    let mut listeners = Vec::from_iter((0..30).map(|_| replica.server.client()));
+
+    replica.burst(stream.len());
+    for listener in &mut listeners {
+        listener.line("SUBSCRIBE news");
+    }
+    replica.apply_up_to(stream.len());
+    replica.assert_parallel();
+
+    for mut listener in listeners {
+        listener.send(&["QUIT"]);
+        let text = String::from_utf8(listener.until_closed()).unwrap();
+        let numbers = Vec::from_iter(text.lines().filter_map(|line| line.parse::<u32>().ok()));
+        assert!(numbers.windows(2).all(|pair| pair[0] + 10 == pair[1]), "{numbers:?}");
+    }
+}
+
+#[test]
+fn a_blocked_reader_gets_an_entry_that_the_next_write_deletes() {
+    let stream = record(&Program::Ochre, |client| {
+        turn_ring(client, 0..3000);
+        client.pipeline(&["XADD awaited 1 brief entry", "DEL awaited"].map(line::words));
+        turn_ring(client, 3000..6000);
+    });
+    let mut replica = Replica::start(&stream, &USUAL_WINDOWS);
+    let mut reader = replica.server.client();
+    reader.send(&line::words("XREAD BLOCK 0 STREAMS awaited $"));
+    wait_until("it blocks", || replica.client.info("clients", "blocked_clients") == "1");
+
+    replica.burst(stream.len());
+    assert!(line::show(&reader.reply()).contains("brief"));
+    replica.apply_up_to(stream.len());
+    replica.assert_parallel();
 }
 
 #[test]
