@@ -533,16 +533,14 @@ impl Engine {
     /// Maximum sleep of an event loop with paused clients, in milliseconds.
     pub fn pause_poll_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
+        let left_ms = (self.pauses.until_ms() - now_ms).clamp(0, MOST);
+
         // Whoever ends one of these waits wakes the event loops.
-        let may_lack_room = self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
-        if self.pauses.holds_writes()
+        let has_other_wait = self.pauses.holds_writes()
             || self.migrations.hold_any()
             || self.group.is_on()
-            || may_lack_room
-        {
-            return MOST as u64;
-        }
-        (self.pauses.until_ms() - now_ms).clamp(0, MOST) as u64
+            || self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
+        if left_ms == 0 && has_other_wait { MOST as u64 } else { left_ms as u64 }
     }
 
     /// The commands that are paused at `now_ms`, in steady milliseconds.

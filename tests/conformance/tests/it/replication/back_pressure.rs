@@ -65,3 +65,15 @@ fn writers_go_on_after_the_timeout_without_the_replica_and_without_the_directive
         assert_eq!(writer.reply().error(), None, "{line}");
     }
 }
+
+#[test]
+fn a_pause_ends_on_time() {
+    simulate!();
+    let [primary, _replica] = pair("5000");
+    let mut client = primary.client();
+    for _ in 0..5 {
+        client.line("CLIENT PAUSE 10 WRITE");
+        client.send(&["SET", "key", "value"]);
+        assert!(client.reply_within(Duration::from_millis(40)).unwrap().is_some());
+    }
+}
