@@ -504,7 +504,7 @@ impl<'k> Locked<'k> {
         self.shard_unannounced(key.hash).db_mut(db).update_access(at, update);
     }
 
-    #[inline]
+    #[inline(always)]
     fn shard_unannounced(&mut self, hash: u64) -> &mut Shard {
         let id = self.shards.of(hash);
         let at = match &self.held {

@@ -158,7 +158,7 @@ impl<'a> Range<'a> {
 impl<'a> Iterator for Range<'a> {
     type Item = Entry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Entry<'a>> {
         if self.left == 0 {
             return None;
