@@ -170,9 +170,9 @@ impl Read for TlsClient {
             return Ok(0);
         }
         loop {
-            let bytes = self.take(into)?;
-            // Send protocol messages, such as key update replies.
+            // Protocol messages, such as key update replies, go first. A later error would lose the bytes.
             self.send()?;
+            let bytes = self.take(into)?;
             if bytes > 0 || self.closed {
                 return Ok(bytes);
             }
