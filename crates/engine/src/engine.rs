@@ -520,8 +520,13 @@ impl Engine {
             stats.lock().reset();
         }
         let syncs = &self.replicas;
-        let streams =
-            [&syncs.stream_errors, &syncs.applied_in_parallel, &syncs.bytes_in, &syncs.bytes_out];
+        let streams = [
+            &syncs.stream_errors,
+            &syncs.applied_in_parallel,
+            &syncs.backpressure_waits,
+            &syncs.bytes_in,
+            &syncs.bytes_out,
+        ];
         for count in [&syncs.full, &syncs.partial, &syncs.refused].into_iter().chain(streams) {
             count.store(0, Ordering::Relaxed);
         }

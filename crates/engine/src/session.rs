@@ -224,7 +224,7 @@ pub struct ReplicaState {
     pub epoch: u64,
     /// The data to send next.
     pub feed_source: FeedSource,
-    /// Time at which the replica last took a part of its snapshot or of the log, in steady milliseconds.
+    /// Time at which the replica last took or acknowledged more data, in steady milliseconds.
     pub took_ms: i64,
     /// Disconnect after the RDB transfer.
     pub rdb_only: bool,

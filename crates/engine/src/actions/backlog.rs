@@ -47,7 +47,7 @@ pub fn is_too_far_behind(
 }
 
 /// Moves the offset beyond which writers wait for a replica, after `sent_bytes` have left for it.
-/// `stalled_ms` is the time for which its socket has taken nothing.
+/// `stalled_ms` is the time for which it has made no progress on waiting data.
 pub fn update_write_limit(
     engine: &Engine,
     settings: &Settings,
@@ -56,8 +56,9 @@ pub fn update_write_limit(
     stalled_ms: i64,
 ) {
     let replica = &state.replica;
+    let is_stalled = stalled_ms >= settings.sync_timeout_ms;
     let slows_writers = settings.backpressure_bytes > 0
-        && stalled_ms < settings.sync_timeout_ms
+        && !is_stalled
         && replica.has_applied(0)
         && !(engine.group.is_on() && replica.group_link.is_some());
 
@@ -70,10 +71,21 @@ pub fn update_write_limit(
         _ => usual.max((old + sent_bytes / 2).min(engine.log.end() + settings.backpressure_bytes)),
     };
 
-    if new != old {
-        replica.write_limit.store(new, Relaxed);
-        engine.replicas.update_write_limit();
-        group::wake_loops(engine, group::Wake::Holders);
+    if new == old {
+        return;
+    }
+
+    replica.write_limit.store(new, Relaxed);
+    engine.replicas.update_write_limit();
+    group::wake_loops(engine, group::Wake::Holders);
+
+    if is_stalled {
+        let port = replica.port.load(Relaxed);
+        engine.host.log(&format!(
+            "Replica {}:{port} has made no progress for sync-timeout. Writers no longer wait for it \
+             (repl-backpressure-size).",
+            replica.ip
+        ));
     }
 }
 

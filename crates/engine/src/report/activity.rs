@@ -129,6 +129,7 @@ pub(super) fn stats(server: &Observed, out: &mut Report) {
         SLOW_COMMAND_HANDOVERS: engine.handovers.load(Ordering::Relaxed),
         PARALLEL_SCRIPT_RUNS: stats.parallel_scripts,
         EXCLUSIVE_SCRIPT_RUNS: stats.exclusive_scripts,
+        BACKPRESSURE_WAITS: engine.replicas.backpressure_waits.load(Ordering::Relaxed),
         PARALLEL_APPLY_COMMANDS: engine.replicas.applied_in_parallel.load(Ordering::Relaxed),
         HELD_UP_COMMANDS: stats.held_up_commands,
         HELD_UP_USEC_SUM: stats.held_up_us,

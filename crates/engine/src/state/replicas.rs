@@ -161,6 +161,8 @@ pub struct Replicas {
     pub stream_errors: AtomicU64,
     /// Number of commands from the primary that have run in windows, on several threads.
     pub applied_in_parallel: AtomicU64,
+    /// Number of writes that have waited for a replica, or for a group, to catch up.
+    pub(crate) backpressure_waits: AtomicU64,
     /// Bytes read from primaries.
     pub bytes_in: AtomicU64,
     /// Bytes of snapshots and of the log that were given to replicas.
@@ -183,6 +185,7 @@ impl Default for Replicas {
             refused: AtomicU64::new(0),
             stream_errors: AtomicU64::new(0),
             applied_in_parallel: AtomicU64::new(0),
+            backpressure_waits: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
         }

@@ -160,6 +160,7 @@ pub(super) const PLAIN: &[Metric<Field>] = &[
     metric(Field::START_TIME, "redis_start_time_seconds"),
     metric(Field::PARALLEL_SCRIPT_RUNS, "ochre_parallel_script_runs_total"),
     metric(Field::EXCLUSIVE_SCRIPT_RUNS, "ochre_exclusive_script_runs_total"),
+    metric(Field::BACKPRESSURE_WAITS, "ochre_backpressure_waits_total"),
     metric(Field::PARALLEL_APPLY_COMMANDS, "ochre_parallel_apply_commands_total"),
     metric(Field::HELD_UP_COMMANDS, "ochre_held_up_commands_total"),
     metric(Field::HELD_UP_USEC_SUM, "ochre_held_up_seconds_total").times(1e-6),

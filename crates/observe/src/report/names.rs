@@ -133,6 +133,7 @@ names! {
         ASYNC_LOADING = "async_loading",
         ATOMICVAR_API = "atomicvar_api",
         AVAILABILITY_ZONE = "availability_zone",
+        BACKPRESSURE_WAITS = "backpressure_waits",
         BACKUP_ENABLED = "backup_enabled",
         BACKUP_IN_PROGRESS = "backup_in_progress",
         BACKUP_LAST_ERROR = "backup_last_error",

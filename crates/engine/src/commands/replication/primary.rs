@@ -412,7 +412,10 @@ fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
         *came = true;
     }
     state.replica.has_loaded.store(true, Ordering::Relaxed);
-    state.replica.acknowledged.fetch_max(offset, Ordering::Relaxed);
+    // A slow replica can work on the kernel's buffer for long before its socket takes more.
+    if state.replica.acknowledged.fetch_max(offset, Ordering::Relaxed) < offset {
+        state.took_ms = cx.worker.now.steady_ms;
+    }
     if let Some(synced) = synced {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
         state.replica.has_aof.store(true, Ordering::Relaxed);

@@ -5,7 +5,7 @@
 //! every write that any client was told of before. The command marks its connection, so that its
 //! output waits until a majority has all that the command has seen.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use ochre_acl::HELLO_CHANNEL;
 use ochre_command::ReplyError;
@@ -83,6 +83,10 @@ pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     cx.engine.group.wake_on_commit(cx.worker.index);
     if has_room() {
         return Ok(());
+    }
+
+    if queued_at_offset.is_none() {
+        cx.engine.replicas.backpressure_waits.fetch_add(1, Relaxed);
     }
     cx.session.held.queued_at_offset = Some(end);
     Err(if cx.worker.has_lease || !cx.worker.is_in_group { Stop::Pause } else { without_lease(cx) })

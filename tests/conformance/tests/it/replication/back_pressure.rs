@@ -47,6 +47,7 @@ fn writers_wait_for_a_replica_but_readers_and_sentinels_do_not() {
         assert_eq!(writer.integer("WAIT 1 10000"), 1);
     }
     assert_eq!(client.info("stats", "sync_full"), "1");
+    assert_ne!(client.info("stats", "backpressure_waits"), "0");
 }
 
 #[test]
