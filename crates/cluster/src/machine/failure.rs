@@ -91,9 +91,37 @@ impl Machine {
         let node = &mut self.nodes[key];
         node.facts.health = Health::Failed;
         node.failed_at = Some(now);
+        node.witnesses.clear();
         self.trace(|this| Trace::MarkedFailed { host: this.nodes[key].facts.ip.clone() });
         self.changed();
         self.plan_if_outranked(key);
+    }
+
+    /// Takes note that `sender` reaches a node. A failed primary that a majority reaches again is only
+    /// suspected. No failover will replace it, so this node would stay down for want of one route.
+    pub(super) fn add_witness(&mut self, sender: Key, key: Key) {
+        let node = &self.nodes[key];
+        let is_old = node.failed_at.is_some_and(|at| self.now - at > 2 * self.config.node_timeout);
+        if !is_old || !node.votes() || sender == key {
+            return;
+        }
+
+        // The primary itself belongs to that majority.
+        self.nodes[key].witnesses.insert(sender);
+        let voters = self.nodes[key].witnesses.iter().filter(|it| self.nodes[**it].votes()).count();
+        let is_silent = self.silence(key).is_some_and(|ms| ms > self.config.node_timeout);
+        if voters == 0 || voters + 1 < self.majority() || !is_silent {
+            return;
+        }
+
+        let node = &mut self.nodes[key];
+        node.facts.health = Health::Suspected;
+        node.failed_at = None;
+        node.reports.clear();
+
+        let text = format!("Clear FAIL state for node {}: most primaries reach it.", node.shown());
+        self.log(Level::Notice, text);
+        self.changed();
     }
 
     /// Handles a PONG: clears the suspicion, and possibly the failure.

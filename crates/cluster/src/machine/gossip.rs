@@ -27,9 +27,11 @@ impl Machine {
     fn gossip_about_known(&mut self, sender: Key, key: Key, entry: &Gossip) {
         let is_bad = entry.flags & (flags::PFAIL | flags::FAIL) != 0;
         if is_bad {
+            self.nodes[key].witnesses.remove(&sender);
             self.report(sender, key);
         } else {
             self.withdraw(sender, key);
+            self.add_witness(sender, key);
         }
 
         let unix_offset = self.unix_offset;

@@ -4,7 +4,7 @@
 //! reused after its node is removed, so `Machine::remove_node` removes all references to the key
 //! first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
@@ -47,6 +47,8 @@ pub(crate) struct Node {
     pub(crate) claim_epoch: Option<u64>,
     /// The time of each voting primary's last failure report about the node.
     pub(crate) reports: BTreeMap<Key, Millis>,
+    /// The nodes that reach this one, although it has long been marked as failed here.
+    pub(crate) witnesses: BTreeSet<Key>,
     /// The outbound connection.
     pub(crate) link: Option<LinkId>,
     /// The inbound connection.
@@ -83,6 +85,7 @@ impl Node {
             yielded_at: None,
             claim_epoch: None,
             reports: BTreeMap::new(),
+            witnesses: BTreeSet::new(),
             link: None,
             inbound: None,
             tried_at: None,
@@ -203,6 +206,7 @@ impl Nodes {
         }
         for other in self.slab.iter_mut().flatten() {
             other.reports.remove(&key);
+            other.witnesses.remove(&key);
         }
         Some(node)
     }

@@ -161,6 +161,38 @@ fn an_orphaned_primary_gets_a_replica_of_another_one() {
 }
 
 #[test]
+fn no_replica_migrates_just_after_its_group_has_ended() {
+    let mut net = Net::cluster(3);
+    let id = net.id(0);
+    net.run(4, &format!("REPLICATE {id}"));
+    for is_synchronous in [true, false] {
+        net.hosts.iter_mut().for_each(|host| host.machine.config.is_synchronous = is_synchronous);
+        net.pass(1000);
+    }
+
+    net.kill(5);
+    net.pass(12_000);
+    assert_eq!([3, 4].map(|at| net.view(at).my_primary().unwrap().id), [id, id]);
+}
+
+#[test]
+fn a_failure_ends_when_most_primaries_reach_the_node_again() {
+    let mut net = Net::cluster(0);
+    net.kill(0);
+    net.pass(20_000);
+    assert!(!net.hosts[1].machine.is_ok);
+
+    net.apart = vec![0, 1];
+    net.start(0);
+    net.pass(8000);
+    assert!(net.hosts.iter().all(|host| host.machine.is_ok));
+
+    net.kill(0);
+    net.pass(6000);
+    assert!(!net.hosts[1].machine.is_ok);
+}
+
+#[test]
 fn all_addresses_may_change_at_once() {
     let mut net = Net::cluster(3);
     for at in 0..6 {

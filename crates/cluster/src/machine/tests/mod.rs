@@ -37,6 +37,8 @@ struct Net {
     now: Millis,
     hosts: Vec<Host>,
     queue: VecDeque<Event>,
+    /// These hosts cannot connect to each other.
+    apart: Vec<usize>,
 }
 
 /// An input that waits until the outputs before it are carried out.
@@ -77,7 +79,12 @@ impl Net {
             delivered: Vec::new(),
             log: Vec::new(),
         };
-        Self { now: 0, hosts: (0..count).map(host).collect(), queue: VecDeque::new() }
+        Self {
+            now: 0,
+            hosts: (0..count).map(host).collect(),
+            queue: VecDeque::new(),
+            apart: Vec::new(),
+        }
     }
 
     /// Three primaries with a third of the slots each, and a replica for each of the first `replicas`.
@@ -122,7 +129,8 @@ impl Net {
         match output {
             Output::Open { link, ip, port } => {
                 let to = self.hosts.iter().position(|host| host.ip == ip && host.is_up);
-                match to.filter(|_| port == 16_379) {
+                let has_route = |to| !(self.apart.contains(&at) && self.apart.contains(&to));
+                match to.filter(|to| port == 16_379 && has_route(*to)) {
                     Some(to) => self.connect(at, link, to),
                     None => self.queue.push_back(Event::Closed(at, link)),
                 }
