@@ -21,7 +21,7 @@ const APPLIED_BYTES_PER_MS: u64 = 20_000;
 pub(super) struct Leader {
     pub(super) term: u64,
     /// The time at which the term has begun.
-    pub(super) elected_at: BootTime,
+    elected_at: BootTime,
     /// The end of the term's first entry.
     pub(super) first_offset: u64,
     /// The end of the newest membership entry.
@@ -31,6 +31,8 @@ pub(super) struct Leader {
     /// Raft's commit index; 0 until the term's first entry is committed.
     pub(super) commit_offset: u64,
     lease_until: BootTime,
+    /// The end of the lease that a quorum has granted, even if the first entry is not committed yet.
+    granted_until: BootTime,
     /// The offset that a learner needs to become a member, and the time at which it was taken.
     promotion_offset: u64,
     promotion_offset_at: BootTime,
@@ -56,6 +58,7 @@ impl Leader {
             membership_at: now,
             commit_offset: 0,
             lease_until: BootTime::LONG_AGO,
+            granted_until: BootTime::LONG_AGO,
             promotion_offset: first_offset,
             promotion_offset_at: now,
             match_offsets: BTreeMap::new(),
@@ -86,7 +89,7 @@ impl Leader {
 
     /// Lets the lease run from the newest heartbeat that a quorum has accepted. The time of sending
     /// counts, because each voter has begun to withhold its vote after it.
-    fn renew_lease(
+    fn count_grants(
         &mut self,
         membership: &Membership,
         me: NodeId,
@@ -104,8 +107,7 @@ impl Leader {
             }
         });
 
-        self.lease_until = granted_at + LEASE_MS;
-        plant!(NoLease, self.lease_until = BootTime::FAR_FUTURE);
+        self.granted_until = granted_at + LEASE_MS;
     }
 
     /// Whether a member has been behind, without any progress, since before `since`.
@@ -227,6 +229,12 @@ impl Machine {
         self.leadership().is_some_and(|it| self.facts.now < it.lease_until)
     }
 
+    /// Whether this leader has just won, or a quorum follows it and makes progress: Raft's CheckQuorum.
+    pub(super) fn expects_lease(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.is_recent(leader.elected_at) || self.facts.now < leader.granted_until
+    }
+
     /// Counts an offset that the leader itself has stored during `term`.
     pub fn record_own_ack(&mut self, term: u64, offset: u64) {
         let is_leader = self.leadership().is_some_and(|it| it.term == term);
@@ -327,12 +335,15 @@ impl Machine {
             self.version += 1;
         }
 
+        leader.count_grants(membership, self.me.id, now, self.config.member_timeout_ms());
+
         // A leader serves nothing before its first entry is committed (Ongaro, 6.4).
         if leader.commit_offset == 0 {
             return;
         }
         self.me.is_unclean &= self.me.acknowledged.term < leader.term;
-        leader.renew_lease(membership, self.me.id, now, self.config.member_timeout_ms());
+        leader.lease_until = leader.granted_until;
+        plant!(NoLease, leader.lease_until = BootTime::FAR_FUTURE);
 
         // A learner's target moves in steps, so that it can be reached under constant writes.
         if now - leader.promotion_offset_at >= LAG_MS {

@@ -126,8 +126,7 @@ impl Machine {
 
         // Two candidates that gave way to each other would never finish. The winner also needs time for
         // its first lease, or a rival without a quorum could depose it again and again.
-        let has_just_won = matches!(&self.role, Role::Leader(it) if self.is_recent(it.elected_at));
-        if self.is_winning() || has_just_won {
+        if self.is_winning() || self.expects_lease() {
             return false;
         }
 
