@@ -586,6 +586,12 @@ impl PrimaryConnection<'_> {
         group::with(engine, |machine| machine.acknowledge(id, term, offset)).then_some(offset)
     }
 
+    /// Whether the stream has yet to reach the term of the group's leader.
+    fn lacks_first_entry(&self) -> bool {
+        let own_term = || group::with(self.context.engine, |machine| machine.position().term);
+        self.group_id.is_some() && self.term.is_some_and(|term| own_term() < term)
+    }
+
     fn progress(&self) -> Progress {
         let engine = self.context.engine;
         let end = engine.log.end();
@@ -595,11 +601,13 @@ impl PrimaryConnection<'_> {
         let applied = divergence.as_ref().map_or(end, |first| first.offset.min(end));
         let synced = self.context.services.aof.synced().map(|synced| synced.min(applied));
 
-        // Input is progress only if nothing but the rest of a write keeps it from being acknowledged.
+        // Input is progress only if nothing but more input keeps it from being acknowledged: the rest of a
+        // write, or the leader's first entry.
         let held = self.quorum_offset();
-        let is_receiving = held == Some(end) && !self.is_paused();
-        let received =
-            is_receiving.then(|| engine.primary_link.view().received).filter(|it| *it > end);
+        let needs_input = held.map_or_else(|| self.lacks_first_entry(), |held| held == end);
+        let is_receiving = needs_input && !self.is_paused();
+        let received = is_receiving.then(|| engine.primary_link.view().received);
+        let received = received.filter(|it| Some(*it) > held);
         Progress { applied, synced, has_diverged: divergence.is_some(), held, received }
     }
 
