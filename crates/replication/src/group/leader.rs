@@ -42,7 +42,7 @@ pub(super) struct Leader {
     heartbeats: BTreeMap<NodeId, BootTime>,
     /// The last time at which each member has had the whole log, or has got more of it.
     progress: BTreeMap<NodeId, BootTime>,
-    /// The highest offset within an incomplete write that each member has received.
+    /// The highest offset that each member has received, and could not acknowledge yet.
     received: BTreeMap<NodeId, u64>,
     /// See [`Leadership::progress_at`].
     progress_at: BootTime,
@@ -262,7 +262,8 @@ impl Machine {
         }
     }
 
-    /// Counts a part of a large write as a member's progress. It commits nothing.
+    /// Counts a part of a large write, or of the log before the term's first entry, as a member's progress.
+    /// It commits nothing.
     pub fn record_receipt(&mut self, id: NodeId, term: u64, offset: u64) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress_at) = leader.progress.get_mut(&id).filter(|_| term == leader.term) else {

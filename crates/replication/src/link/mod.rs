@@ -83,7 +83,7 @@ pub struct Progress {
     pub has_diverged: bool,
     /// The offset that counts towards the majority of a group, if any does.
     pub held: Option<u64>,
-    /// In a group: the offset up to which an incomplete write has arrived.
+    /// In a group: the offset up to which input has arrived that cannot be acknowledged yet.
     pub received: Option<u64>,
 }
 
