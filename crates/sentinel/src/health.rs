@@ -121,8 +121,8 @@ fn set_down(core: &Core, node: &mut Node, down: bool) -> bool {
         return false;
     }
     node.sdown_since = down.then_some(core.now);
-    if down {
-        node.went_down_at = Some(core.now);
+    if !down {
+        node.came_up_at = Some(core.now);
     }
     true
 }

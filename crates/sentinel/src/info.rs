@@ -362,9 +362,10 @@ fn is_sane(core: &Core, primary: &Primary) -> bool {
         && node.info_at.is_some_and(|at| core.now - at < core.timing.info_period * 2)
 }
 
-/// Whether a server has stayed up for the last `wait` milliseconds.
+/// Whether a server has stayed up for the last `wait` milliseconds. While a server is out of reach,
+/// other sentinels may change its role several times.
 fn was_up_for(core: &Core, node: &Node, wait: Millis) -> bool {
-    !node.is_down() && node.went_down_at.is_none_or(|at| core.now - at > wait)
+    !node.is_down() && node.came_up_at.is_none_or(|at| core.now - at > wait)
 }
 
 #[cfg(test)]

@@ -43,8 +43,8 @@ pub struct Node {
     pub subscription: Option<LinkId>,
     /// Start of the current SDOWN state.
     pub sdown_since: Option<Millis>,
-    /// Start of the most recent SDOWN, even if it has ended.
-    pub went_down_at: Option<Millis>,
+    /// End of the most recent SDOWN.
+    pub came_up_at: Option<Millis>,
     /// The last time at which the link was found closed, after the server had answered.
     pub closed_at: Option<Millis>,
     /// Time of the last hello sent to the instance.
@@ -75,7 +75,7 @@ impl Node {
             link: 0,
             subscription: None,
             sdown_since: None,
-            went_down_at: None,
+            came_up_at: None,
             closed_at: None,
             hello_sent_at: now,
             info_text: String::new(),

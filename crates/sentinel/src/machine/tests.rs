@@ -6,6 +6,7 @@ use ochre_resp::{Protocol, Reply};
 use crate::addr::NoNames;
 use crate::config::Globals;
 use crate::failover::best_replica;
+use crate::link::Target;
 use crate::primary::Role;
 use crate::{Output, Sentinel};
 
@@ -223,6 +224,32 @@ fn a_primary_does_not_give_way_to_a_replica_that_has_restarted_during_the_electi
     replica.keeps_data = false;
     replica.node.info_at = Some(core.now);
     assert_eq!(best_replica(core, primary), None, "after it has answered");
+}
+
+/// The server may have been demoted and promoted again while the sentinel could not see it.
+#[test]
+fn a_sentinel_that_was_isolated_waits_for_hello_messages_before_it_demotes() {
+    let mut one = sentinel();
+    let servers =
+        [Target::Primary("m".into()), Target::Replica("m".into(), "10.0.0.2:6379".into())];
+    let mut demotes_after = |ms, is_reachable: bool| {
+        let Sentinel { core, primaries } = &mut one;
+        for link in core.links.values_mut() {
+            link.unanswered_since = (!is_reachable).then_some(core.now);
+        }
+        core.now += ms;
+        crate::health::check(core, primaries.get_mut("m").unwrap());
+
+        for server in servers.iter().filter(|_| is_reachable) {
+            crate::info::received(core, primaries, server, b"role:master\r\n");
+        }
+        events(&mut one).iter().any(|event| event.starts_with("+convert-to-slave"))
+    };
+
+    assert!(!demotes_after(0, true));
+    assert!(!demotes_after(2000, false));
+    assert!(!demotes_after(15_000, true));
+    assert!(demotes_after(8001, true));
 }
 
 /// Malformed hello messages and unknown primaries are ignored; a newer configuration is adopted.
