@@ -24,6 +24,7 @@ const USUAL_WINDOWS: [&str; 2] = ["--io-threads", "4"];
 const RING: usize = 24;
 /// Bytes that a replica gets at once.
 const BURST: usize = 400_000;
+const SLOW_WRITES: usize = 300;
 
 /// Records the stream that `work` causes on a new primary.
 fn record(program: &Program, work: impl FnOnce(&mut Client)) -> Vec<u8> {
@@ -228,10 +229,32 @@ fn the_stream_of_redis_is_applied_in_parallel() {
     assert_readers_see_prefixes(&stream, &USUAL_WINDOWS);
 }
 
+/// Slow writes on several keys, whose window lasts long enough for a test to act in it.
+fn slow_stream() -> Vec<u8> {
+    record(&Program::Ochre, |client| {
+        let members = String::from_iter((0..3000).map(|n| format!(" m{n}")));
+        let fills = (0..6).map(|set| format!("SADD source:{set}{members}"));
+        let copies = (0..SLOW_WRITES).map(|n| format!("SUNIONSTORE copy:{n} source:{}", n % 6));
+        client.pipeline(&Vec::from_iter(fills.chain(copies).map(|it| line::words(&it))));
+    })
+}
+
+/// Returns while a window of [`slow_stream`] runs: some of its writes are done, and none is logged.
+fn enter_slow_window(replica: &mut Replica<'_>) {
+    const FIRST: &[u8] = b"*3\r\n$11\r\nSUNIONSTORE\r\n$6\r\ncopy:0\r\n";
+    let start = replica.stream.windows(FIRST.len()).position(|it| it == FIRST).unwrap();
+    replica.apply_up_to(start);
+
+    let before = replica.client.info("keyspace", "db0");
+    replica.send_up_to(replica.stream.len());
+    wait_until("the window has begun", || replica.client.info("keyspace", "db0") != before);
+    assert_eq!(offset(&mut replica.client), start, "the window has ended");
+}
+
 #[test]
-fn a_promotion_a_shutdown_and_a_crash_leave_a_prefix() {
+fn a_promotion_a_shutdown_and_a_crash_during_a_window_leave_a_prefix() {
     let seed = PrintSeed(seed());
-    let stream = generated_stream(seed.0);
+    let stream = [generated_stream(seed.0), slow_stream()].concat();
 
     let looks = ["promotion", "shutdown", "crash"].map(|event| {
         let mut replica = Replica::start(&stream, &SMALL_WINDOWS);
@@ -239,8 +262,7 @@ fn a_promotion_a_shutdown_and_a_crash_leave_a_prefix() {
         for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
             wait_until(field, || replica.client.info("persistence", field) == "0");
         }
-        replica.burst(BURST);
-        replica.burst(stream.len());
+        enter_slow_window(&mut replica);
         replica.assert_parallel();
 
         match event {
