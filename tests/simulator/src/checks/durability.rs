@@ -7,7 +7,7 @@ use ochre_os::simulation::Exit;
 
 use super::Verdict;
 use crate::history::{Cause, Filter, History, Life, Role, before, is};
-use crate::journals::{EntryId, Outcome};
+use crate::journals::{EMPTY, EntryId, Outcome};
 use crate::plan::{Persistence, Plan};
 use crate::seconds;
 
@@ -28,11 +28,19 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
         if life.emits(is!(Trace::FullSyncStarted), life.span.start..loaded.time) {
             continue;
         }
+        // A member can catch up before the first look, and so delete a slot that its group has given up.
+        let gives_slots = |other: &Life| {
+            other.emits(is!(Trace::SlotsGiven { .. }), earlier.span.end..loaded.time)
+        };
+        let may_lack_slots = life.emits(is!(Trace::CatchingUp), life.span.start..loaded.time)
+            && history.lives.iter().any(gives_slots);
+
         let journals = &history.journals;
         for Promise { entry, since, reason } in promises(plan, history, earlier) {
             let journal = journals.entries[entry].journal;
             let is_foreign = loaded.role == Role::Primary && !loaded.claims[journal];
-            if is_foreign || journals.holds(loaded.last[journal], entry) {
+            let is_deleted = may_lack_slots && loaded.last[journal] == EMPTY;
+            if is_foreign || is_deleted || journals.holds(loaded.last[journal], entry) {
                 continue;
             }
             let mut later = earlier.states.iter().filter(|state| state.time >= since);
