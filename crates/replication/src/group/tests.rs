@@ -493,6 +493,27 @@ fn a_bootstrap_takes_no_id_that_has_ended_since_its_handshake() {
 }
 
 #[test]
+fn a_candidate_that_keeps_failing_does_not_keep_a_voter_from_its_rival() {
+    let mut world = World::new(1);
+    for _ in 0..100 {
+        world.now_ms += 50;
+        world.lead(0).unwrap();
+        (1..world.nodes.len()).for_each(|at| world.follow(at).unwrap_or_default());
+    }
+
+    let mut gets_vote = |candidate, term| {
+        world.now_ms += 300;
+        let sender = world.machine(candidate).status().unwrap();
+        let kind = RequestKind::Vote { is_catching_up: false, voters: Vec::new() };
+        world.machine(2).handle_request(&Request { sender, term, kind }).unwrap().is_granted
+    };
+    assert!(gets_vote(0, 10));
+    assert!(!gets_vote(1, 11));
+    assert!(gets_vote(0, 12) && gets_vote(0, 13));
+    assert!(gets_vote(1, 14));
+}
+
+#[test]
 fn a_membership_survives_its_text_form() {
     let text = "ochre-membership 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
                 move=leaving/n/0000000000000003,2/s/4-5";

@@ -135,10 +135,18 @@ impl Machine {
     }
 
     fn grant_vote(&mut self, candidate: NodeId, term: u64) {
+        // A candidate that has failed gets no further time. Otherwise two of them could each keep
+        // a part of the voters for ever. No lease rests on a vote alone.
+        let has_failed = self.voter.voted_for == Some(candidate)
+            && self.voter.lease_holder == Some(candidate)
+            && self.position().term < self.me.current_term;
+        if !has_failed {
+            self.voter.grant_lease(Some(candidate), self.facts.now);
+        }
+
         self.raise_term(term);
         self.voter.voted_for = Some(candidate);
         self.voter.supported = Some(candidate);
-        self.voter.grant_lease(Some(candidate), self.facts.now);
         self.log_lines.push(format!("This node votes for node {candidate} in term {term}."));
 
         // A candidate that votes for its rival gives that node time to win.
