@@ -176,7 +176,15 @@ impl Run {
                 return Ok(client);
             }
         }
-        Client::connect(node, timeout)
+
+        let address = crate::world::address(node);
+        let client = Client::connect(node, timeout)?;
+        // Another node may have taken the address, and the checks would blame this one for its replies.
+        if address != crate::world::address(node) {
+            self.world.note(format!("a client has reached {address}, which node {node} has left"));
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        Ok(client)
     }
 
     fn spawn(&'static self, dice: &mut Dice, work: fn(&'static Self, &mut Dice)) -> JoinHandle {
