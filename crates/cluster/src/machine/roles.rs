@@ -162,7 +162,8 @@ impl Machine {
     /// Makes this node a replica.
     pub(super) fn follow(&mut self, primary: Key) {
         debug_assert_ne!(primary, self.me);
-        if !self.my().facts.is_replica {
+        let was_primary = !self.my().facts.is_replica;
+        if was_primary {
             self.clear_slots(self.me);
         }
         self.end_manual_failover();
@@ -176,7 +177,11 @@ impl Machine {
         self.trace(|_| Trace::PrimaryAssigned);
         if shard != self.my().facts.shard {
             self.shard_change = ShardChange::Forced;
-            self.close_all_slots();
+            // A replica keeps its open slots until a snapshot replaces its data. It may return to its
+            // old shard first, and a partial synchronization would not bring them back.
+            if was_primary {
+                self.close_all_slots();
+            }
         }
         self.announce();
     }
