@@ -308,7 +308,7 @@ pub fn set_limit(limit: usize) {
 
 /// One thread's view of [`counted`], cheap enough for each command.
 ///
-/// It has all of this thread's changes. Of each other thread it may lack two steps, for a millisecond.
+/// The view has all changes of this thread. It may lack two steps of each other thread, for a millisecond.
 #[derive(Debug, Default)]
 pub struct Gauge {
     /// The time, the total and the thread's slot at the last sum.

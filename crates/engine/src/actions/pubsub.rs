@@ -222,7 +222,7 @@ impl<'a> Delivery<'a> {
         });
     }
 
-    /// Whether nobody listens.
+    /// Whether there are no subscribers.
     pub(crate) fn is_empty(&self) -> bool {
         self.pushes.is_empty() && self.for_bus.is_empty()
     }

@@ -17,7 +17,7 @@
 //! passing it on costs more than a short script.
 //!
 //! An exclusive runner may give parts of its work to **delegates** on other threads. They lock shards in
-//! ascending order, ignore the flag and the version, and yield to nobody.
+//! ascending order, ignore the flag and the version, and do not yield to waiting commands.
 //!
 //! **The version** counts changes that can alter the gate's verdict. A runner publishes the version
 //! under which its command passed the gate, and tests it again under its locks. So the barrier (G5)

@@ -263,7 +263,7 @@ impl Machine {
     }
 
     /// Counts a part of a large write, or of the log before the term's first entry, as a member's progress.
-    /// It commits nothing.
+    /// A receipt does not raise the commit offset.
     pub fn record_receipt(&mut self, id: NodeId, term: u64, offset: u64) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress_at) = leader.progress.get_mut(&id).filter(|_| term == leader.term) else {

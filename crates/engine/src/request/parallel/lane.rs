@@ -107,7 +107,7 @@ impl LaneThread {
     }
 }
 
-/// What the lanes leave to the commit of their window.
+/// The results of the lanes, for the commit of their window.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// The deferred pushes in the stream's order, each with the offset of its record.

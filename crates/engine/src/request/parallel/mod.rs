@@ -11,7 +11,7 @@
 //!
 //! **Others see only prefixes (I9, I10, I31).** A window is one exclusive command, whose lanes run on
 //! its behalf. So clients, snapshot cuts, barriers, a promotion and a shutdown come before or after it.
-//! Its commit appends all its bytes to the log, and then releases the lanes' pushes in the stream's order.
+//! The commit appends the window's bytes to the log, and then releases the lanes' pushes in the stream's order.
 //!
 //! **A window never waits.** If a slow command runs, or a client has waited twice, its commands run
 //! on this thread alone, beside the clients. So they do if they write a key that a client is blocked on.

@@ -27,11 +27,11 @@ use crate::state::registry::{Registry, Row, Run};
 /// One command or transaction of a window.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Record {
-    /// Its bytes in the input.
+    /// The position in the input, in bytes.
     pub(super) range: Range<usize>,
     /// Number of its commands, including SELECT, MULTI and EXEC.
     pub(super) commands: usize,
-    /// Its database; `None` for the one that is selected before the window.
+    /// The selected database; `None` for the one that is selected before the window.
     pub(super) db: Option<DbIndex>,
     /// The hash of one of its keys; `None` until it has one.
     key: Option<u64>,
