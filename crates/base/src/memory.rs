@@ -400,6 +400,30 @@ mod tests {
         assert_eq!(used(), before);
         // Other tests must not change the counters meanwhile, so this is no test of its own.
         only_memory_that_outlives_a_span_is_counted();
+        a_gauge_lags_by_at_most_two_steps_and_one_millisecond();
+    }
+
+    fn a_gauge_lags_by_at_most_two_steps_and_one_millisecond() {
+        let (sender, receiver) = std::sync::mpsc::sync_channel(0);
+        let other = ochre_os::thread::spawn("other", move || receiver.iter().for_each(change_used))
+            .unwrap();
+        let mut rng = crate::rng::Rng::new(1);
+        let mut random_delta = || rng.below(STEP_MAX as u64) as i64 - STEP_MAX as i64 / 2;
+        let mut gauge = Gauge::default();
+        add(1 << 30);
+
+        for step in 0..400 {
+            change_used(random_delta());
+            sender.send(random_delta()).unwrap();
+            // The other thread takes this only after it has counted the first.
+            sender.send(0).unwrap();
+
+            let error = if step % 20 == 0 { 0 } else { 2 * STEP_MAX };
+            assert!(gauge.exceeds(counted() - error - 1, step / 20));
+            assert!(!gauge.exceeds(counted() + error, step / 20));
+        }
+        drop(sender);
+        other.join().unwrap();
     }
 
     fn only_memory_that_outlives_a_span_is_counted() {
