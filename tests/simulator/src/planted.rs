@@ -15,14 +15,14 @@ pub const PLANTED: &[Planted] = &[
     ("KeepFirstShard", Cluster, &["recovery"], 6),
     ("IgnoreFailedSelect", Replicas, &["journal"], 391),
     ("WriteWhileYielding", Sentinel, &["hold"], 4),
-    ("AlwaysAhead", Sentinel, &["hold", "protection"], 65),
+    ("AlwaysAhead", Sentinel, &["hold", "protection"], 135),
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
     ("WaitOutLostElection", Cluster, &["protection"], 1847),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
-    ("VoteTwice", Sentinel, &["vote", "majority"], 643),
+    ("VoteTwice", Sentinel, &["vote", "majority"], 793),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
     ("LeadByPlurality", Sentinel, &["majority"], 345),
     ("FollowOldConfig", Sentinel, &["epoch"], 34),
@@ -32,10 +32,10 @@ pub const PLANTED: &[Planted] = &[
     ("WrongReplica", Sentinel, &["choice"], 345),
     ("UnsyncedVote", Sentinel, &["majority"], 4),
     ("TrustEmptyStart", Sentinel, &["protection"], 123),
-    ("StaleOffsets", Sentinel, &["choice", "loss"], 6343),
+    ("StaleOffsets", Sentinel, &["choice", "loss"], 7845),
     ("IgnorePromoted", Sentinel, &["choice"], 583),
     ("UnsyncedVote", Cluster, &["majority"], 7),
-    ("VoteTwice", Cluster, &["vote", "majority"], 198),
+    ("VoteTwice", Cluster, &["vote", "majority"], 649),
     ("CountReplicas", Cluster, &["suspicion"], 99),
     ("KeepEpoch", Cluster, &["recovery", "loss"], 17),
     ("WinByPlurality", Cluster, &["majority"], 6),
@@ -45,7 +45,7 @@ pub const PLANTED: &[Planted] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"], 137),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
-    ("SkipLeasePings", Cluster, &["suspicion"], 649),
+    ("SkipLeasePings", Cluster, &["suspicion"], 1698),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
@@ -63,7 +63,7 @@ pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
     ("TrustUnclean", Sentinel, &["linearizable"], 24804),
     ("NoRetention", Sentinel, &["full-sync"], 3113),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
-    ("NoReserve", Sentinel, &["liveness"], 773),
+    ("NoReserve", Sentinel, &["liveness"], 2424),
 ];
 
 /// All planted faults.
