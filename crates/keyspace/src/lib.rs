@@ -19,6 +19,7 @@ pub mod lock;
 pub mod log;
 pub mod notify;
 pub mod record;
+mod sample;
 pub mod shard;
 pub mod snapshot;
 mod sync;

@@ -559,6 +559,17 @@ impl Table {
         with.map(|segment| segment.earliest).min()
     }
 
+    /// The segment of the `rank`th value with a deadline, and that value's rank there. O(segments).
+    pub fn locate_deadline(&self, mut rank: usize) -> Option<(usize, usize)> {
+        for (index, segment) in self.segments.iter().enumerate() {
+            match rank.checked_sub(segment.deadlines.into()) {
+                Some(rest) => rank = rest,
+                None => return Some((index, rank)),
+            }
+        }
+        None
+    }
+
     /// The next segment at or after `from` that may hold a deadline at or before `now`.
     pub fn due_segment(&self, from: usize, now: u64) -> Option<usize> {
         let rest = self.segments.get(from..)?;

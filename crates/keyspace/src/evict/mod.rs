@@ -11,13 +11,16 @@ use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
 
 use crate::admission::{Obstacle, Refusal, Runner};
-use crate::db::{Db, Key};
+use crate::db::Key;
 use crate::entry::Entry;
 use crate::lock::{Locked, ShardId, Shards};
-use crate::shard::DbIndex;
+use crate::sample::{Population, Weights};
+use crate::shard::{DbIndex, Shard};
 
 /// Number of eviction candidates kept between rounds.
 const POOL: usize = 16;
+/// An evictor counts the shards' keys again after it has evicted one key in so many.
+const RECOUNT_SHARE: usize = 64;
 /// Initial LFU counter, so that a new key is not evicted first.
 const LFU_INIT: u32 = 5;
 const CLOCK_MASK: u32 = (1 << 24) - 1;
@@ -63,6 +66,10 @@ impl Policy {
             self,
             Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl
         )
+    }
+
+    fn population(self) -> Population {
+        if self.is_volatile() { Population::Volatile } else { Population::All }
     }
 
     fn is_random(self) -> bool {
@@ -156,6 +163,13 @@ struct Candidate {
 pub struct Evictor {
     pool: Vec<Candidate>,
     rng: Rng,
+    /// The policy of `pool` and `weights`.
+    policy: Policy,
+    weights: Weights,
+    /// The Unix second in which `weights` were counted. They hold no longer.
+    counted_at: u32,
+    /// Number of further evictions for which `weights` hold.
+    evictions_left: usize,
 }
 
 /// A key to evict, with the lock of its shard.
@@ -186,7 +200,14 @@ pub struct Order {
 impl Evictor {
     /// Creates an evictor whose random number generator starts from `seed`.
     pub fn new(seed: u64) -> Self {
-        Self { pool: Vec::with_capacity(POOL), rng: Rng::new(seed) }
+        Self {
+            pool: Vec::with_capacity(POOL),
+            rng: Rng::new(seed),
+            policy: Policy::default(),
+            weights: Weights::default(),
+            counted_at: 0,
+            evictions_left: 0,
+        }
     }
 
     /// Chooses the next key to evict; `None` if no key qualifies. Fails if only a busy shard or an
@@ -200,11 +221,21 @@ impl Evictor {
         // An exclusive command may hold every shard. Do not spin on each of them.
         drop(runner.lock_keys(&[])?);
 
+        if std::mem::replace(&mut self.policy, order.policy) != order.policy {
+            self.pool.clear();
+            self.evictions_left = 0;
+        }
+        if self.evictions_left == 0 || self.counted_at != order.clock.seconds {
+            self.recount(runner.shards(), order);
+        }
+        self.evictions_left -= 1;
+
         let mut refusal = None;
-        // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
-        // misses in sparse shards.
+        // Usually one attempt suffices. The last looks at all shards, to find a single key anywhere.
         for attempt in 0..3 {
-            if let Some(busy) = self.fill(runner.shards(), order, attempt, keeps) {
+            if attempt < 2 {
+                self.sample_by_weight(runner.shards(), order, keeps);
+            } else if let Some(busy) = self.sample_everywhere(runner.shards(), order, keeps) {
                 refusal = Some(Refusal::Wait(busy));
             }
 
@@ -236,83 +267,67 @@ impl Evictor {
         refusal.map_or(Ok(None), Err)
     }
 
-    /// Samples keys into the pool. A first attempt looks at one shard, later ones at all, so that a
-    /// single key left anywhere is found. Returns a shard that was skipped as busy.
-    fn fill(
+    /// Counts the keys of all shards. A busy shard keeps its weight.
+    fn recount(&mut self, shards: &Shards, order: &Order) {
+        let count = |shard: &mut Shard| order.policy.population().in_shard(shard);
+        let weight = |id| shards.visit_soon(id, count).unwrap_or_else(|_| self.weights.of(id));
+
+        self.weights = Weights::new(shards.ids().map(weight));
+        self.counted_at = order.clock.seconds;
+        self.evictions_left = 1 + self.weights.total() / RECOUNT_SHARE;
+    }
+
+    /// Samples random shards until it has seen enough keys. One shard usually suffices.
+    fn sample_by_weight(&mut self, shards: &Shards, order: &Order, keeps: Keeps<'_>) {
+        let mut seen = 0;
+        for _ in 0..order.samples {
+            let Some(id) = self.weights.draw(&mut self.rng) else { return };
+            seen +=
+                shards.visit_soon(id, |shard| self.sample(id, shard, order, keeps)).unwrap_or(0);
+            if seen >= order.wanted() {
+                return;
+            }
+        }
+    }
+
+    /// Samples each shard. Returns one that was skipped as busy.
+    fn sample_everywhere(
         &mut self,
         shards: &Shards,
         order: &Order,
-        attempt: u32,
         keeps: Keeps<'_>,
     ) -> Option<Obstacle> {
-        let Self { pool, rng } = self;
-        let start = rng.below(shards.count() as u64) as usize;
-        let mut seen = 0;
         let mut busy = None;
-
-        for step in 0..shards.count() {
-            let visited =
-                shards.visit_soon(((start + step) % shards.count()) as ShardId, |shard| {
-                    let count = shard.numbers().end;
-                    let first = rng.below(u64::from(count)) as DbIndex;
-                    for turn in 0..count {
-                        let db = (first + turn) % count;
-                        seen += sample(shard.db(db), db, order, pool, rng, keeps);
-                    }
-                });
+        for id in shards.ids() {
+            let visited = shards.visit_soon(id, |shard| self.sample(id, shard, order, keeps));
             busy = busy.or(visited.err());
-            if seen >= order.samples && attempt < 2 {
-                break;
-            }
+        }
+        busy
+    }
+
+    /// Offers random keys of a shard to the pool, and returns their number.
+    fn sample(&mut self, id: ShardId, shard: &Shard, order: &Order, keeps: Keeps<'_>) -> usize {
+        let population = order.policy.population();
+        let keys = population.in_shard(shard);
+        // A flush or a bulk load has made the weights useless.
+        if keys.abs_diff(self.weights.of(id)) > keys / 2 + POOL {
+            self.evictions_left = 0;
         }
 
-        busy
+        let count = order.wanted().min(keys);
+        for _ in 0..count {
+            let Some((db, entry)) = population.draw(shard, &mut self.rng) else { break };
+            consider(&mut self.pool, order, db, &entry, keeps);
+        }
+        count
     }
 }
 
-/// Puts up to `order.samples` random keys of a database into the pool; returns the number examined.
-fn sample(
-    data: &Db,
-    db: DbIndex,
-    order: &Order,
-    pool: &mut Vec<Candidate>,
-    rng: &mut Rng,
-    keeps: Keeps<'_>,
-) -> usize {
-    let wanted = if order.policy.is_random() { 1 } else { order.samples };
-    if !order.policy.is_volatile() {
-        let mut seen = 0;
-        for _ in 0..wanted.min(data.len()) {
-            if let Some(value) = data.table().sample(|| rng.next_u64()) {
-                consider(pool, order, db, &data.entry_of(value), keeps);
-                seen += 1;
-            }
-        }
-        return seen;
+impl Order {
+    /// The number of keys to examine for one eviction.
+    pub(crate) fn wanted(&self) -> usize {
+        if self.policy.is_random() { 1 } else { self.samples }
     }
-
-    if data.expires() == 0 {
-        return 0;
-    }
-
-    // Pick a random segment with TTLs, then sample its expiring keys from a random position.
-    let segments = data.table().segments();
-    let start = rng.below(segments as u64) as usize;
-    let segment = data.table().due_segment(start, u64::MAX);
-    let Some(segment) = segment.or_else(|| data.table().due_segment(0, u64::MAX)) else {
-        return 0;
-    };
-
-    let expiring: Vec<u32> = data
-        .table()
-        .segment_values(segment)
-        .filter(|&value| data.entry_of(value).expiry.is_some())
-        .collect();
-    for _ in 0..wanted.min(expiring.len()) {
-        let value = expiring[rng.below(expiring.len() as u64) as usize];
-        consider(pool, order, db, &data.entry_of(value), keeps);
-    }
-    expiring.len()
 }
 
 fn score(order: &Order, entry: &Entry<'_>) -> u64 {
@@ -398,6 +413,42 @@ mod tests {
             let mut gone = evict_all(policy, 10_000, 300);
             gone.sort_unstable();
             assert_eq!(gone, (0..300).filter(|n| n % 2 == 0).collect::<Vec<_>>(), "{policy:?}");
+        }
+    }
+
+    /// One shard has most keys in database 0, and few of them have a TTL.
+    #[test]
+    fn each_key_has_the_same_chance_however_keys_are_spread() {
+        for (policy, ttl_every) in
+            [(Policy::AllKeysRandom, 1), (Policy::VolatileRandom, 3), (Policy::VolatileRandom, 300)]
+        {
+            let shards = Shards::new(4);
+            let mut chosen = std::collections::BTreeMap::new();
+            let mut crowd = 0;
+            for n in 0..400 * ttl_every {
+                let name = n.to_string().into_bytes();
+                let key = Key::new(&name);
+                let db = if n < 20 { 1 + n as DbIndex % 3 } else { 0 };
+                if db == 0 && shards.of(key.hash) != 0 {
+                    continue;
+                }
+
+                crowd += 1;
+                let expiry = (db > 0 || crowd % ttl_every == 0).then_some(1 << 41);
+                let mut locked = shards.lock_set(&[shards.of(key.hash)]);
+                locked.db_mut(db, key).put(key, None, NewValue::Int(0), expiry, 0);
+                chosen.extend(expiry.map(|_| (name, 0)));
+            }
+
+            let order = Order { policy, samples: 5, clock: AccessClock::default() };
+            let mut evictor = Evictor::new(1);
+            let runner = shards.runner();
+            runner.enter();
+            for _ in 0..200 * chosen.len() {
+                let victim = evictor.choose(&runner, &order, &|_| false).unwrap().unwrap();
+                *chosen.get_mut(&*victim.name).unwrap() += 1;
+            }
+            assert!(chosen.values().all(|count| (110..300).contains(count)), "{chosen:?}");
         }
     }
 
