@@ -1,7 +1,7 @@
 //! Measures a database's memory by key prefix, with a slow walk over its keys.
 //!
-//! The walk takes a few buckets from each shard in turn. Keys lie in the order of their hashes, so the
-//! keys visited so far are a fair sample, and scaling them gives an estimate at any time. After
+//! The walk takes a few buckets from the shard that is furthest behind. Keys lie in the order of their
+//! hashes, so the keys visited so far are a fair sample, and scaling them gives an estimate at any time. After
 //! `QUICK_KEYS` keys the walk uses a twentieth of a core. It never waits for a lock. It comes back to
 //! a shard that is busy or has detached keys, because those are often the largest.
 //!
@@ -39,8 +39,8 @@ const WALKS_MAX: usize = 4;
 
 struct Walker {
     db: DbIndex,
-    /// The unfinished shards with their cursors.
-    left: VecDeque<(ShardId, u64)>,
+    /// The unfinished shards with their cursors, ordered by the share of their keys that is visited.
+    left: VecDeque<(ShardId, u64, f64)>,
     tree: Prefixes,
     largest: Vec<Group>,
     visited: u64,
@@ -59,7 +59,7 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
         }
     }
 
-    let left = engine.shards.ids().map(|id| (id, 0)).collect();
+    let left = engine.shards.ids().map(|id| (id, 0, 0.0)).collect();
     let mut walker =
         Walker { db, left, tree: Prefixes::default(), largest: Vec::new(), visited: 0 };
     walker.stretch(engine);
@@ -113,29 +113,33 @@ impl Walker {
         let mut refused = 0;
         while self.visited < until
             && refused < self.left.len()
-            && let Some((id, cursor)) = self.left.pop_front()
+            && let Some((id, cursor, share)) = self.left.pop_front()
         {
             match engine.shards.try_lock_one(id, |shard| self.scan(shard, cursor)).flatten() {
                 None => {
                     refused += 1;
-                    self.left.push_back((id, cursor));
+                    self.left.push_back((id, cursor, share));
                 }
-                Some(next) => {
+                Some((next, step)) => {
                     refused = 0;
                     if next != 0 {
-                        self.left.push_back((id, next));
+                        let share = share + step;
+                        let at = self.left.iter().position(|(.., other)| *other > share);
+                        self.left.insert(at.unwrap_or(self.left.len()), (id, next, share));
                     }
                 }
             }
         }
     }
 
-    /// Scans a few buckets. Returns the next cursor, or `None` if keys are detached.
-    fn scan(&mut self, shard: &Shard, mut cursor: u64) -> Option<u64> {
+    /// Scans a few buckets. Returns the next cursor and their share of the keys, or `None` if keys are detached.
+    fn scan(&mut self, shard: &Shard, mut cursor: u64) -> Option<(u64, f64)> {
         let db = shard.db(self.db);
         if shard.view(self.db).lacks_values() {
             return None;
         }
+
+        let before = self.visited;
         for _ in 0..BUCKETS {
             cursor = db.scan(cursor, |entry| {
                 self.add(
@@ -148,7 +152,7 @@ impl Walker {
                 break;
             }
         }
-        Some(cursor)
+        Some((cursor, (self.visited - before) as f64 / db.len().max(1) as f64))
     }
 
     fn add(&mut self, name: &[u8], kind: &'static str, bytes: u64) {

@@ -9,7 +9,7 @@ use crate::shard::{DbIndex, Shard};
 
 /// TTLs that are sampled in each database of a shard.
 const SAMPLES: usize = 4;
-/// A longer TTL counts as this many milliseconds, 9,000 years, so that the sum cannot overflow.
+/// A longer TTL counts as this many milliseconds, 9,000 years, so that no sum can overflow.
 const TTL_MAX_MS: i64 = 1 << 48;
 
 /// The counts of one shard, or their sum over all shards.
@@ -46,15 +46,23 @@ pub struct DbCounts {
     pub volatile_hashes: usize,
     /// Bytes of the hash tables.
     pub table_bytes: usize,
-    /// Sum of the sampled TTLs, in milliseconds.
-    ttl_sum_ms: usize,
+    /// The estimated sum of `ttl_samples` TTLs, in milliseconds.
+    ttl_sum_ms: i128,
     ttl_samples: usize,
 }
 
 impl DbCounts {
     /// An estimate of the average TTL, in milliseconds; 0 if no key has one.
     pub fn average_ttl_ms(&self) -> usize {
-        self.ttl_sum_ms / self.ttl_samples.max(1)
+        (self.ttl_sum_ms / self.ttl_samples.max(1) as i128) as usize
+    }
+
+    /// Lets a shard's samples stand for all its TTLs. Hash tags can fill shards very unevenly.
+    fn weigh_samples(&mut self) {
+        if self.ttl_samples > 0 {
+            self.ttl_sum_ms = self.average_ttl_ms() as i128 * self.expires as i128;
+            self.ttl_samples = self.expires;
+        }
     }
 
     fn sample_ttls(&mut self, db: &Db, now_ms: Millis) {
@@ -63,7 +71,7 @@ impl DbCounts {
         let Some(segment) = db.table().due_segment(0, u64::MAX) else { return };
         let values = db.table().segment_values(segment);
         for expiry in values.filter_map(|value| db.entry_of(value).expiry).take(SAMPLES) {
-            self.ttl_sum_ms += expiry.saturating_sub(now_ms).clamp(0, TTL_MAX_MS) as usize;
+            self.ttl_sum_ms += i128::from(expiry.saturating_sub(now_ms).clamp(0, TTL_MAX_MS));
             self.ttl_samples += 1;
         }
     }
@@ -115,6 +123,7 @@ impl KeyCounts {
         let mut counts = self.clone();
         for db in counts.dbs.iter_mut().filter(|db| db.expires > 0) {
             db.sample_ttls(shard.db(db.index), now_ms);
+            db.weigh_samples();
         }
         counts
     }
@@ -135,21 +144,24 @@ impl KeyCounts {
             if (counted.expires == 0) != (counted.ttl_samples == 0) {
                 counted.sample_ttls(db, now_ms);
             }
+            counted.weigh_samples();
         }
         counts
     }
 
     pub(super) fn add(&mut self, other: &Self) {
-        self.combine(other, |sum, part| *sum += part);
+        self.combine(other, 1);
     }
 
     /// Takes out counts that were added before.
     pub(super) fn subtract(&mut self, other: &Self) {
-        self.combine(other, |sum, part| *sum -= part);
+        self.combine(other, -1);
         self.dbs.retain(|db| db.keys + db.hidden > 0);
     }
 
-    fn combine(&mut self, other: &Self, apply: impl Fn(&mut usize, usize)) {
+    fn combine(&mut self, other: &Self, sign: isize) {
+        let apply =
+            |sum: &mut usize, part: usize| if sign > 0 { *sum += part } else { *sum -= part };
         apply(&mut self.tracked_keys, other.tracked_keys);
         apply(&mut self.tracked_items, other.tracked_items);
         apply(&mut self.awaited_keys, other.awaited_keys);
@@ -167,7 +179,7 @@ impl KeyCounts {
             apply(&mut sum.hidden, part.hidden);
             apply(&mut sum.expires, part.expires);
             apply(&mut sum.volatile_hashes, part.volatile_hashes);
-            apply(&mut sum.ttl_sum_ms, part.ttl_sum_ms);
+            sum.ttl_sum_ms += sign as i128 * part.ttl_sum_ms;
             apply(&mut sum.ttl_samples, part.ttl_samples);
         }
     }
