@@ -252,7 +252,7 @@ impl Cut {
             log_factor: settings.lfu_log_factor,
             decay_minutes: settings.lfu_decay_minutes,
         };
-        let with_access = settings.maxmemory > 0 && runtime.policy.uses_access();
+        let with_access = runtime.policy.uses_access();
 
         let sizes = sizes(engine);
         let keys = sizes.values().map(|(keys, _)| keys).sum();
