@@ -211,9 +211,9 @@ impl<'a> Data<'a> {
     /// Like [`Data::remove`], but without a keyspace event.
     pub fn remove_unannounced(&mut self, key: Key<'_>) -> bool {
         let env = self.env;
-        let db = self.locked.db_mut(self.db, key);
-        let Some(entry_ref) = db.find(key) else { return false };
-        env.lazy_free.free(db.remove(entry_ref));
+        let Some(entry_ref) = self.db_of(key).find(key) else { return false };
+        self.count_removal(key, entry_ref);
+        env.lazy_free.free(self.db_mut(key).remove(entry_ref));
         if env.log.is_on() {
             self.work.effects.push_expired(env.log, self.db, key.name);
         }
@@ -269,8 +269,9 @@ impl<'a> Data<'a> {
     /// Updates the access clock of the key at `entry_ref`.
     #[inline]
     pub fn touch(&mut self, key: Key<'_>, entry_ref: EntryRef) {
-        let touched = |old| self.env.clock.touched(old, &mut self.work.rng);
-        self.locked.update_access(self.db, key, entry_ref, touched);
+        let clock = &self.env.clock;
+        let access = if clock.lfu { self.count_hit(key, entry_ref) } else { clock.fresh() };
+        self.locked.update_access(self.db, key, entry_ref, |_| access);
     }
 
     /// The type of the key at `entry_ref`.
@@ -340,6 +341,7 @@ impl<'a> Data<'a> {
 
             let access = self.env.clock.fresh();
             self.locked.db_mut(self.db, key).put(key, None, NewValue::Whole(value), None, access);
+            self.count_creation(key);
             self.announce(key, Class::New, "new");
             return Ok(Some((result, Left::Created)));
         };
@@ -382,20 +384,18 @@ impl<'a> Data<'a> {
             value = NewValue::Whole(Value::Str(std::sync::Arc::clone(&large.bytes)));
         }
 
-        let db = self.locked.db_mut(self.db, key);
         let access = match entry_ref {
-            // Overwriting a value keeps the key's LFU counter.
-            Some(entry_ref) if self.env.clock.lfu => {
-                self.env.clock.touched(db.access(entry_ref), &mut self.work.rng)
-            }
+            Some(entry_ref) if self.env.clock.lfu => self.count_overwrite(key, entry_ref, &value),
             _ => self.env.clock.fresh(),
         };
 
+        let db = self.locked.db_mut(self.db, key);
         let old = db.put(key, entry_ref, value, expiry, access);
         if old.is_some() {
             self.env.lazy_free.free(old);
         }
         if entry_ref.is_none() {
+            self.count_creation(key);
             self.announce(key, Class::New, "new");
         }
     }
@@ -408,6 +408,7 @@ impl<'a> Data<'a> {
     /// Like [`Data::delete`], but returns the heap bytes of the value: 0 if it was stored inline.
     pub fn delete_measured(&mut self, key: Key<'_>) -> Option<usize> {
         let entry_ref = self.find(key)?;
+        self.count_removal(key, entry_ref);
         let old = self.locked.db_mut(self.db, key).remove(entry_ref);
         let bytes = old.as_ref().map_or(0, Value::heap_bytes);
         self.env.lazy_free.free(old);

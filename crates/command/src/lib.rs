@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 pub mod args;
 pub mod ctx;
 pub mod data;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_base::rng::Rng;
+use ochre_keyspace::evict::adaptive::Learner;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Reader;
 use ochre_keyspace::record::RecordBytes;
@@ -147,6 +148,8 @@ pub struct PendingEffects {
     pub deleted: Deleted,
     /// Random number generator for sampling.
     pub rng: Rng,
+    /// The hits and removals that adaptive eviction has yet to learn from.
+    pub(crate) learner: Learner,
     /// All databases were flushed; the RDB file must be updated before the reply.
     pub flushed_all: bool,
     /// ID of the client that runs the commands; 0 for the server.
@@ -188,6 +191,7 @@ impl PendingEffects {
             counts: Counts::default(),
             deleted: Deleted::default(),
             rng: Rng::new(seed),
+            learner: Learner::default(),
             own_effects: None,
         }
     }

@@ -235,8 +235,8 @@ impl Engine {
             usize::try_from(runtime.settings.backlog_bytes).unwrap_or(usize::MAX),
         );
         log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
-        ochre_base::memory::set_limit(runtime.maxmemory);
         let shards = Shards::for_loops(loops.min(loops_for_memory(runtime.maxmemory)));
+        runtime.configure(&shards);
         // The other loops may never become active.
         let rows = |index| if index == 0 { registry.rows().len() } else { 0 };
 
@@ -319,7 +319,7 @@ impl Engine {
         let mut runtime = self.runtime.lock();
         self.log.set_unlinks(new.settings.compat == Compat::Valkey9);
         self.log.set_limit(usize::try_from(new.settings.backlog_bytes).unwrap_or(usize::MAX));
-        ochre_base::memory::set_limit(new.maxmemory);
+        new.configure(&self.shards);
         let events = new.settings.notify_events.0;
         let prefixes = self.interest.load(Ordering::Relaxed) & Interest::PREFIXES;
         self.interest.store(events | prefixes, Ordering::Relaxed);

@@ -390,12 +390,7 @@ impl Worker {
 
     /// The current LRU or LFU access clock.
     pub fn access_clock(&self) -> AccessClock {
-        AccessClock {
-            lfu: self.runtime.policy.is_lfu(),
-            seconds: (self.now.unix_ms / 1000) as u32,
-            log_factor: self.runtime.settings.lfu_log_factor,
-            decay_minutes: self.runtime.settings.lfu_decay_minutes,
-        }
+        self.runtime.access_clock(self.runner.shards(), self.now.unix_ms)
     }
 
     /// Picks up a role change.

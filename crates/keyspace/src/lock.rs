@@ -26,6 +26,7 @@ use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
 use crate::census::Census;
 use crate::db::{Db, Key};
+use crate::evict::adaptive::Model;
 use crate::shard::{DbIndex, Shard};
 use crate::sync::Ordering::{Relaxed, SeqCst};
 use crate::sync::{self, AtomicBool, Mutex, MutexGuard, is_taken, lock, lock_walking, try_lock};
@@ -179,6 +180,8 @@ pub struct Shards {
     /// A pool of unused private shards for slow commands: see [`crate::detach`]. No other lock is
     /// taken under this one.
     pub(crate) private: Mutex<Vec<&'static Shards>>,
+    /// The experience of the adaptive eviction policies.
+    pub model: Model,
 }
 
 /// The held locks, in ascending order.
@@ -239,6 +242,7 @@ impl Shards {
             admission,
             census,
             private: Mutex::default(),
+            model: Model::default(),
         }
     }
 

@@ -18,6 +18,7 @@ use ochre_types::value::{Type, Value};
 use crate::census::KeyCounts;
 use crate::db::{Db, Key};
 use crate::detach::{Changed, Changes, Missing};
+use crate::evict::adaptive::Ghosts;
 use crate::notify::Reader;
 use crate::snapshot::{Next, Shared, Ticket, ValueLocation};
 use crate::written::Written;
@@ -171,6 +172,8 @@ pub struct Shard {
     flushes: Cell<u64>,
     /// This shard's part of the sum in the census.
     pub(crate) counted: KeyCounts,
+    /// The keys that an adaptive policy has evicted lately.
+    pub ghosts: Ghosts,
 }
 
 /// Change tracking for migrating slots: see [`Shard::begin_export`].
@@ -233,6 +236,7 @@ impl Shard {
             Some(at) => *self.others.get_mut(at).and_then(Option::take).unwrap_or_default(),
         };
         let keys = taken.len();
+        self.ghosts = Ghosts::default();
         self.open_orphans.append(&mut taken.take_open_values());
         if taken.is_walked() {
             self.orphans.push((Uncounted::new(taken.total_bytes()), taken));

@@ -71,7 +71,7 @@ fn invalid_values_are_refused_with_the_messages_of_redis() {
             "foo",
             "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
              volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, \
-             allkeys-lrm, noeviction",
+             allkeys-lrm, noeviction, volatile-adaptive, allkeys-adaptive",
         ),
         (
             "shutdown-on-sigint",

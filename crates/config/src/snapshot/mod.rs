@@ -82,21 +82,14 @@ choices! {
         VolatileLrm = 8,
         /// Evict the least recently modified key.
         AllkeysLrm = 9,
+        /// Evict the key with a TTL that promises the fewest hits for its size.
+        VolatileAdaptive = 10,
+        /// Evict the key that promises the fewest hits for its size.
+        AllkeysAdaptive = 11,
     } else NoEviction
 }
 
 impl EvictionPolicy {
-    /// Whether access is counted by frequency instead of by time.
-    pub fn uses_lfu(self) -> bool {
-        matches!(self, EvictionPolicy::VolatileLfu | EvictionPolicy::AllkeysLfu)
-    }
-
-    /// Whether keys without a time to live may be evicted too.
-    pub fn takes_all_keys(self) -> bool {
-        use EvictionPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
-        matches!(self, AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom)
-    }
-
     /// Whether only writes count as access.
     pub fn uses_lrm(self) -> bool {
         matches!(self, EvictionPolicy::VolatileLrm | EvictionPolicy::AllkeysLrm)

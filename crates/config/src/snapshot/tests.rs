@@ -39,7 +39,7 @@ fn changes_reach_the_next_snapshot() {
     let settings = Settings::of(&config);
     assert_eq!(settings.slowlog.threshold, None);
     assert_eq!(settings.maxmemory, 1 << 30);
-    assert!(settings.maxmemory_policy.uses_lfu() && settings.maxmemory_policy.takes_all_keys());
+    assert_eq!(settings.maxmemory_policy, EvictionPolicy::AllkeysLfu);
     assert!(settings.shutdown_on_sigint.save() && settings.shutdown_on_sigint.now());
     assert!(!settings.shutdown_on_sigint.no_save() && !settings.shutdown_on_sigint.force());
     assert_eq!(settings.maxmemory_clients, Share::Percent(5));

@@ -16,6 +16,8 @@ const POLICIES: Kind = Kind::Choice(&[
     ("allkeys-random", 6),
     ("allkeys-lrm", 9),
     ("noeviction", 7),
+    ("volatile-adaptive", 10),
+    ("allkeys-adaptive", 11),
 ]);
 
 /// The reason lazy-free directives have no effect. Small values are cheaper to free immediately.

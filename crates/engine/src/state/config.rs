@@ -9,7 +9,8 @@ use std::sync::Arc;
 use ochre_config::snapshot::EvictionPolicy;
 use ochre_config::special::CLASS_NORMAL;
 use ochre_config::{Compat, Settings};
-use ochre_keyspace::evict::Policy;
+use ochre_keyspace::evict::{AccessClock, Policy};
+use ochre_keyspace::lock::Shards;
 use ochre_keyspace::shard::DbIndex;
 use ochre_types::limits::Limits;
 
@@ -45,6 +46,8 @@ pub struct RuntimeConfig {
     pub client_memory_max: Option<i64>,
     /// The eviction policy (`maxmemory-policy`).
     pub policy: Policy,
+    /// The parts of the access clock that depend only on the settings.
+    clock: AccessClock,
     /// Reads do not update a key's access clock, so LRU evicts the least recently modified key.
     pub only_writes_touch: bool,
     /// The slow log threshold in nanoseconds; `None` if the log is disabled.
@@ -67,6 +70,7 @@ impl RuntimeConfig {
     pub fn of(settings: Settings) -> Self {
         let encodings = &settings.encodings;
         let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+        let policy = policy(settings.maxmemory_policy);
         let slow_ns = settings.slowlog.threshold.map(|us| us.saturating_mul(1000));
 
         Self {
@@ -101,7 +105,14 @@ impl RuntimeConfig {
             client_memory_max: settings
                 .client_memory_max()
                 .map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
-            policy: policy(settings.maxmemory_policy),
+            policy,
+            clock: AccessClock {
+                lfu: policy.is_lfu(),
+                is_adaptive: policy.is_adaptive(),
+                log_factor: settings.lfu_log_factor,
+                decay_minutes: settings.lfu_decay_minutes,
+                ..AccessClock::default()
+            },
             only_writes_touch: settings.maxmemory_policy.uses_lrm(),
             slow_ns,
             notable_ns: match settings.latency_monitor_threshold_ms {
@@ -116,6 +127,18 @@ impl RuntimeConfig {
             settings,
         }
     }
+
+    /// The access clock of the eviction policy at this Unix time.
+    #[inline]
+    pub fn access_clock(&self, shards: &Shards, unix_ms: i64) -> AccessClock {
+        AccessClock { seconds: (unix_ms / 1000) as u32, tick: shards.model.tick(), ..self.clock }
+    }
+
+    /// Passes the settings that concern memory to the keyspace.
+    pub(crate) fn configure(&self, shards: &Shards) {
+        ochre_base::memory::set_limit(self.maxmemory);
+        shards.model.set_capacity(self.maxmemory);
+    }
 }
 
 fn policy(policy: EvictionPolicy) -> Policy {
@@ -127,6 +150,8 @@ fn policy(policy: EvictionPolicy) -> Policy {
         EvictionPolicy::AllkeysLru | EvictionPolicy::AllkeysLrm => Policy::AllKeysLru,
         EvictionPolicy::AllkeysLfu => Policy::AllKeysLfu,
         EvictionPolicy::AllkeysRandom => Policy::AllKeysRandom,
+        EvictionPolicy::VolatileAdaptive => Policy::VolatileAdaptive,
+        EvictionPolicy::AllkeysAdaptive => Policy::AllKeysAdaptive,
         EvictionPolicy::NoEviction => Policy::NoEviction,
     }
 }

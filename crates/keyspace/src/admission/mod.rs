@@ -317,7 +317,8 @@ impl Shards {
 }
 
 impl<'k> Runner<'k> {
-    /// The shards that the runner belongs to.
+    /// The shards that this runner locks.
+    #[inline]
     pub fn shards(&self) -> &'k Shards {
         self.shards
     }

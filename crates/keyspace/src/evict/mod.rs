@@ -6,10 +6,15 @@
 //! Redis: a few random keys are sampled and the best candidates of several rounds are kept in a
 //! small pool, whose best one is evicted. Sampling takes one shard's lock at a time, and no lock is
 //! held when a command begins. Source: Redis' documentation, "Key eviction".
+//!
+//! The [`adaptive`] policies use the same bits, samples and pool, with another score.
+
+pub mod adaptive;
 
 use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
 
+use self::adaptive::{Model, Usage, stamp};
 use crate::admission::{Obstacle, Refusal, Runner};
 use crate::db::Key;
 use crate::entry::Entry;
@@ -45,13 +50,23 @@ pub enum Policy {
     VolatileRandom,
     /// Evicts the key that expires soonest.
     VolatileTtl,
+    /// Evicts the key with the least hit density.
+    AllKeysAdaptive,
+    /// Evicts the key with a TTL that has the least hit density.
+    VolatileAdaptive,
 }
 
 impl Policy {
     /// Whether the access clocks count frequency.
     #[inline]
     pub fn is_lfu(self) -> bool {
-        matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
+        matches!(self, Self::AllKeysLfu | Self::VolatileLfu) || self.is_adaptive()
+    }
+
+    /// Whether the policy learns from hits: see [`adaptive`].
+    #[inline]
+    pub fn is_adaptive(self) -> bool {
+        matches!(self, Self::AllKeysAdaptive | Self::VolatileAdaptive)
     }
 
     /// Whether the policy uses access clocks.
@@ -64,7 +79,11 @@ impl Policy {
     pub fn is_volatile(self) -> bool {
         matches!(
             self,
-            Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl
+            Self::VolatileLru
+                | Self::VolatileLfu
+                | Self::VolatileRandom
+                | Self::VolatileTtl
+                | Self::VolatileAdaptive
         )
     }
 
@@ -82,6 +101,10 @@ impl Policy {
 pub struct AccessClock {
     /// Count frequency instead of time.
     pub lfu: bool,
+    /// The policy is adaptive. `lfu` is set too, and hits go through an [`adaptive::Learner`].
+    pub is_adaptive: bool,
+    /// The tick of the adaptive clock.
+    pub tick: u32,
     /// Unix time in seconds.
     pub seconds: u32,
     /// `lfu-log-factor`: higher values make the access counter grow more slowly.
@@ -94,7 +117,10 @@ impl AccessClock {
     /// The access clock of a newly created key.
     #[inline]
     pub fn fresh(&self) -> u32 {
-        if self.lfu { self.minutes() << 8 | LFU_INIT } else { self.seconds & CLOCK_MASK }
+        if !self.lfu {
+            return self.seconds & CLOCK_MASK;
+        }
+        self.with_frequency(if self.is_adaptive { 1 } else { LFU_INIT as u8 })
     }
 
     #[inline]
@@ -125,6 +151,9 @@ impl AccessClock {
     /// The access counter, decayed to now.
     #[inline]
     pub fn frequency(&self, access: u32) -> u32 {
+        if self.is_adaptive {
+            return Usage::of(access, self.tick).count;
+        }
         let elapsed = self.minutes().wrapping_sub(access >> 8) & 0xFFFF;
         let lost = elapsed.checked_div(self.decay_minutes).unwrap_or(0);
         (access & 0xFF).saturating_sub(lost)
@@ -146,6 +175,9 @@ impl AccessClock {
 
     /// The clock of a key with this frequency.
     pub fn with_frequency(&self, frequency: u8) -> u32 {
+        if self.is_adaptive {
+            return stamp(self.tick, frequency.into());
+        }
         self.minutes() << 8 | u32::from(frequency)
     }
 }
@@ -154,6 +186,8 @@ impl AccessClock {
 struct Candidate {
     /// Eviction priority: the highest is evicted first.
     score: u64,
+    /// The key's access clock when it was sampled.
+    access: u32,
     db: DbIndex,
     name: Box<[u8]>,
 }
@@ -170,6 +204,8 @@ pub struct Evictor {
     counted_at: u32,
     /// Number of further evictions for which `weights` hold.
     evictions_left: usize,
+    /// The mean memory of a key at that count, in bytes.
+    mean_bytes: f32,
 }
 
 /// A key to evict, with the lock of its shard.
@@ -207,6 +243,7 @@ impl Evictor {
             weights: Weights::default(),
             counted_at: 0,
             evictions_left: 0,
+            mean_bytes: 1.0,
         }
     }
 
@@ -239,9 +276,9 @@ impl Evictor {
                 refusal = Some(Refusal::Wait(busy));
             }
 
-            while let Some(Candidate { score: sampled, db, name }) = self.pool.pop() {
+            while let Some(Candidate { score: sampled, access, db, name }) = self.pool.pop() {
                 let key = Key::new(&name);
-                let locked = match runner.lock_keys(&[key]) {
+                let mut locked = match runner.lock_keys(&[key]) {
                     Ok(locked) => locked,
                     // These refusals would meet every other candidate too.
                     Err(all @ (Refusal::Outdated | Refusal::Wait(Obstacle::Exclusive))) => {
@@ -258,9 +295,23 @@ impl Evictor {
                 let qualifies =
                     (!order.policy.is_volatile() || entry.expiry.is_some()) && !keeps(&name);
                 // A candidate that was accessed after it was sampled is skipped.
-                if qualifies && score(order, &entry).saturating_add(1) >= sampled {
-                    return Ok(Some(Victim { locked, db, name }));
+                let model = &runner.shards().model;
+                let is_unused = if order.policy.is_adaptive() {
+                    entry.access == access
+                } else {
+                    order.score(model, entry.access, entry.expiry, || 1.0).saturating_add(1)
+                        >= sampled
+                };
+                if !qualifies || !is_unused {
+                    continue;
                 }
+
+                if order.policy.is_adaptive() {
+                    let shard = locked.shard_mut(key.hash);
+                    let keys = order.policy.population().in_shard(shard);
+                    shard.ghosts.insert(model, key.hash, access, keys);
+                }
+                return Ok(Some(Victim { locked, db, name }));
             }
         }
 
@@ -269,10 +320,15 @@ impl Evictor {
 
     /// Counts the keys of all shards. A busy shard keeps its weight.
     fn recount(&mut self, shards: &Shards, order: &Order) {
-        let count = |shard: &mut Shard| order.policy.population().in_shard(shard);
-        let weight = |id| shards.visit_soon(id, count).unwrap_or_else(|_| self.weights.of(id));
+        let mut keys = 1;
+        let mut count = |shard: &mut Shard| {
+            keys += Population::All.in_shard(shard);
+            order.policy.population().in_shard(shard)
+        };
+        let weight = |id| shards.visit_soon(id, &mut count).unwrap_or_else(|_| self.weights.of(id));
 
         self.weights = Weights::new(shards.ids().map(weight));
+        self.mean_bytes = shards.model.capacity() as f32 / keys as f32;
         self.counted_at = order.clock.seconds;
         self.evictions_left = 1 + self.weights.total() / RECOUNT_SHARE;
     }
@@ -282,8 +338,9 @@ impl Evictor {
         let mut seen = 0;
         for _ in 0..order.samples {
             let Some(id) = self.weights.draw(&mut self.rng) else { return };
-            seen +=
-                shards.visit_soon(id, |shard| self.sample(id, shard, order, keeps)).unwrap_or(0);
+            seen += shards
+                .visit_soon(id, |shard| self.sample(&shards.model, id, shard, order, keeps))
+                .unwrap_or(0);
             if seen >= order.wanted() {
                 return;
             }
@@ -299,14 +356,22 @@ impl Evictor {
     ) -> Option<Obstacle> {
         let mut busy = None;
         for id in shards.ids() {
-            let visited = shards.visit_soon(id, |shard| self.sample(id, shard, order, keeps));
+            let visited =
+                shards.visit_soon(id, |shard| self.sample(&shards.model, id, shard, order, keeps));
             busy = busy.or(visited.err());
         }
         busy
     }
 
     /// Offers random keys of a shard to the pool, and returns their number.
-    fn sample(&mut self, id: ShardId, shard: &Shard, order: &Order, keeps: Keeps<'_>) -> usize {
+    fn sample(
+        &mut self,
+        model: &Model,
+        id: ShardId,
+        shard: &Shard,
+        order: &Order,
+        keeps: Keeps<'_>,
+    ) -> usize {
         let population = order.policy.population();
         let keys = population.in_shard(shard);
         // A flush or a bulk load has made the weights useless.
@@ -317,7 +382,9 @@ impl Evictor {
         let count = order.wanted().min(keys);
         for _ in 0..count {
             let Some((db, entry)) = population.draw(shard, &mut self.rng) else { break };
-            consider(&mut self.pool, order, db, &entry, keeps);
+            let size = || shard.db(db).entry_bytes(&entry) as f32 / self.mean_bytes;
+            let score = order.score(model, entry.access, entry.expiry, size);
+            consider(&mut self.pool, score, db, &entry, keeps);
         }
         count
     }
@@ -328,18 +395,24 @@ impl Order {
     pub(crate) fn wanted(&self) -> usize {
         if self.policy.is_random() { 1 } else { self.samples }
     }
-}
 
-fn score(order: &Order, entry: &Entry<'_>) -> u64 {
-    match order.policy {
-        Policy::AllKeysLru | Policy::VolatileLru => {
-            u64::from(order.clock.idle_seconds(entry.access))
+    /// A key's priority for eviction: the highest goes first. `size` is relative to the mean.
+    pub(crate) fn score(
+        &self,
+        model: &Model,
+        access: u32,
+        expiry: Option<Millis>,
+        size: impl FnOnce() -> f32,
+    ) -> u64 {
+        match self.policy {
+            Policy::AllKeysLru | Policy::VolatileLru => self.clock.idle_seconds(access).into(),
+            Policy::AllKeysLfu | Policy::VolatileLfu => {
+                255 - u64::from(self.clock.frequency(access))
+            }
+            Policy::AllKeysAdaptive | Policy::VolatileAdaptive => model.score(access, size()),
+            Policy::VolatileTtl => u64::MAX - expiry_rank(expiry),
+            Policy::AllKeysRandom | Policy::VolatileRandom | Policy::NoEviction => 0,
         }
-        Policy::AllKeysLfu | Policy::VolatileLfu => {
-            255 - u64::from(order.clock.frequency(entry.access))
-        }
-        Policy::VolatileTtl => u64::MAX - expiry_rank(entry.expiry),
-        Policy::AllKeysRandom | Policy::VolatileRandom | Policy::NoEviction => 0,
     }
 }
 
@@ -350,12 +423,11 @@ fn expiry_rank(expiry: Option<Millis>) -> u64 {
 /// Offers a candidate to the pool, which stays free of duplicates and sorted with the best last.
 fn consider(
     pool: &mut Vec<Candidate>,
-    order: &Order,
+    score: u64,
     db: DbIndex,
     entry: &Entry<'_>,
     keeps: Keeps<'_>,
 ) {
-    let score = score(order, entry);
     if pool.len() == POOL && score <= pool[0].score {
         return;
     }
@@ -366,7 +438,7 @@ fn consider(
         pool.remove(0);
     }
     let at = pool.partition_point(|held| held.score < score);
-    pool.insert(at, Candidate { score, db, name: entry.key.into() });
+    pool.insert(at, Candidate { score, access: entry.access, db, name: entry.key.into() });
 }
 
 #[cfg(test)]
@@ -387,7 +459,13 @@ mod tests {
     fn evict_all(policy: Policy, seconds: u32, count: u32) -> Vec<u32> {
         let shards = Shards::new(64);
         fill(&shards, count, |n| (n % 2 == 0).then_some(1_700_000_000_000 + i64::from(n)));
-        let clock = AccessClock { lfu: policy.is_lfu(), seconds, log_factor: 10, decay_minutes: 1 };
+        let clock = AccessClock {
+            lfu: policy.is_lfu(),
+            seconds,
+            log_factor: 10,
+            decay_minutes: 1,
+            ..AccessClock::default()
+        };
         let order = Order { policy, samples: 5, clock };
         let mut evictor = Evictor::new(1);
         let runner = shards.runner();
@@ -404,12 +482,18 @@ mod tests {
 
     #[test]
     fn a_policy_evicts_exactly_the_keys_that_qualify() {
-        for policy in [Policy::AllKeysRandom, Policy::AllKeysLru, Policy::AllKeysLfu] {
+        for policy in
+            [Policy::AllKeysRandom, Policy::AllKeysLru, Policy::AllKeysLfu, Policy::AllKeysAdaptive]
+        {
             assert_eq!(evict_all(policy, 10_000, 300).len(), 300, "{policy:?}");
         }
-        for policy in
-            [Policy::VolatileLru, Policy::VolatileLfu, Policy::VolatileRandom, Policy::VolatileTtl]
-        {
+        for policy in [
+            Policy::VolatileLru,
+            Policy::VolatileLfu,
+            Policy::VolatileRandom,
+            Policy::VolatileTtl,
+            Policy::VolatileAdaptive,
+        ] {
             let mut gone = evict_all(policy, 10_000, 300);
             gone.sort_unstable();
             assert_eq!(gone, (0..300).filter(|n| n % 2 == 0).collect::<Vec<_>>(), "{policy:?}");
@@ -465,7 +549,13 @@ mod tests {
 
     #[test]
     fn lfu_counters_grow_slowly_and_decay() {
-        let clock = AccessClock { lfu: true, seconds: 600, log_factor: 10, decay_minutes: 1 };
+        let clock = AccessClock {
+            lfu: true,
+            seconds: 600,
+            log_factor: 10,
+            decay_minutes: 1,
+            ..AccessClock::default()
+        };
         let mut rng = Rng::new(5);
         let mut access = clock.fresh();
         assert_eq!(clock.frequency(access), LFU_INIT);

@@ -20,7 +20,6 @@ use ochre_engine::actions::history;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::snapshots::{Claim, Work};
-use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_os::thread;
@@ -246,12 +245,7 @@ impl Cut {
         debug_assert!(engine.saves.running().is_some(), "a snapshot needs a claim");
         let runtime = engine.runtime();
         let settings = &runtime.settings;
-        let clock = AccessClock {
-            lfu: runtime.policy.is_lfu(),
-            seconds: (now.unix_ms / 1000) as u32,
-            log_factor: settings.lfu_log_factor,
-            decay_minutes: settings.lfu_decay_minutes,
-        };
+        let clock = runtime.access_clock(&engine.shards, now.unix_ms);
         let with_access = runtime.policy.uses_access();
 
         let sizes = sizes(engine);

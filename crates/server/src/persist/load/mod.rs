@@ -228,12 +228,7 @@ pub(crate) fn load_into<R: Read>(
         options,
         family: reader.family(),
         limits: runtime.limits,
-        clock: AccessClock {
-            lfu: runtime.policy.is_lfu(),
-            seconds: (options.now.unix_ms / 1000) as u32,
-            log_factor: runtime.settings.lfu_log_factor,
-            decay_minutes: runtime.settings.lfu_decay_minutes,
-        },
+        clock: runtime.access_clock(&engine.shards, options.now.unix_ms),
         keys: AtomicU64::new(0),
         expired: AtomicU64::new(0),
         empty: AtomicU64::new(0),

@@ -1,0 +1,68 @@
+//! Tells eviction how commands use keys. [`Data`] calls this at each lookup, write and removal.
+
+use ochre_keyspace::db::{Key, NewValue};
+use ochre_types::table::EntryRef;
+
+use crate::data::Data;
+
+impl Data<'_> {
+    /// The access clock of a key after a hit, under a policy that counts hits.
+    #[inline(never)]
+    pub(crate) fn count_hit(&mut self, key: Key<'_>, entry_ref: EntryRef) -> u32 {
+        let old = self.db_of(key).access(entry_ref);
+        if self.env.clock.is_adaptive {
+            self.work.learner.hit(&self.env.shards.model, old)
+        } else {
+            self.env.clock.touched(old, &mut self.work.rng)
+        }
+    }
+
+    /// The access clock of a key that gets a new value, under a policy that counts hits. The key keeps
+    /// its count.
+    #[inline(never)]
+    pub(crate) fn count_overwrite(
+        &mut self,
+        key: Key<'_>,
+        entry_ref: EntryRef,
+        value: &NewValue<'_>,
+    ) -> u32 {
+        // INCR has used the old value.
+        if !self.env.clock.is_adaptive || matches!(value, NewValue::Int(_)) {
+            return self.count_hit(key, entry_ref);
+        }
+        let old = self.db_of(key).access(entry_ref);
+        self.work.learner.overwrite(&self.env.shards.model, old)
+    }
+
+    /// Counts a key that has just been created.
+    #[inline]
+    pub(crate) fn count_creation(&mut self, key: Key<'_>) {
+        if self.env.clock.is_adaptive {
+            self.learn_creation(key);
+        }
+    }
+
+    #[inline(never)]
+    fn learn_creation(&mut self, key: Key<'_>) {
+        let shard = self.locked.shard_mut(key.hash);
+        let entry_ref = shard.db(self.db).find(key).expect("the key has just been created");
+        let bytes = shard.db(self.db).key_bytes(entry_ref);
+
+        let access =
+            self.work.learner.add(&self.env.shards.model, &mut shard.ghosts, key.hash, bytes);
+        shard.db_mut(self.db).set_access(entry_ref, access);
+    }
+
+    /// Counts a key that is about to be deleted, for any reason.
+    #[inline]
+    pub(crate) fn count_removal(&mut self, key: Key<'_>, entry_ref: EntryRef) {
+        if self.env.clock.is_adaptive {
+            let db = self.locked.db(self.db, key);
+            self.work.learner.remove(
+                &self.env.shards.model,
+                db.access(entry_ref),
+                db.key_bytes(entry_ref),
+            );
+        }
+    }
+}
