@@ -8,18 +8,17 @@
 //! Source: documentation of the commands of Redis 7.2; texts, order of checks and every byte of a
 //! sketch as redis-server 7.0.15.
 
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
-use ochre_keyspace::db::Text;
+use ochre_keyspace::db::{Text, TextBuffer};
 use ochre_types::hyperloglog::{self as sketch, Corrupt, Form, Registers};
 use ochre_types::table::EntryRef;
 
-use crate::bitmap::{put_raw, text_bytes, with_bytes_mut};
+use crate::bitmap::{put_raw, with_bytes_mut};
 
 /// Flags of PFCOUNT, which may replicate because it caches its result in the value.
 const COUNTS: Flags = Flags::READONLY.union(Flags::MAY_REPLICATE);
@@ -99,15 +98,15 @@ fn corrupt(_: Corrupt) -> ReplyError {
 }
 
 /// Validates a string as a HyperLogLog and returns its bytes and encoding.
-fn checked<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> Result<(&'a [u8], Form)> {
-    let bytes = text_bytes(text, room);
+fn checked<'a>(text: Text<'a>, room: &'a mut TextBuffer) -> Result<(&'a [u8], Form)> {
+    let bytes = text.bytes(room);
     let form = sketch::form(bytes).ok_or(NO_SKETCH)?;
     Ok((bytes, form))
 }
 
 /// A copy of the sketch at `entry_ref`.
 fn copy(data: &Data<'_>, key: Key<'_>, entry_ref: EntryRef) -> Result<Vec<u8>> {
-    let mut room = [0; I64_TEXT_MAX];
+    let mut room = TextBuffer::default();
     Ok(checked(data.text_at(key, entry_ref)?, &mut room)?.0.to_vec())
 }
 
@@ -149,7 +148,7 @@ fn add_to(
     entry_ref: EntryRef,
     elements: &[&[u8]],
 ) -> Result<usize> {
-    let mut room = [0; I64_TEXT_MAX];
+    let mut room = TextBuffer::default();
     let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut room)?;
     if form == Form::Dense {
         let len = bytes.len();
@@ -201,7 +200,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let key = ctx.key(1);
-    let mut room = [0; I64_TEXT_MAX];
+    let mut room = TextBuffer::default();
     let Some(text) = ctx.data.text(key)? else {
         ctx.reply.integer(0);
         return Ok(());
@@ -224,7 +223,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
 
 /// Merges a sketch into `all`. Returns the sketch's encoding.
 fn merge(all: &mut Registers, text: Text<'_>) -> Result<Form> {
-    let mut room = [0; I64_TEXT_MAX];
+    let mut room = TextBuffer::default();
     let (bytes, form) = checked(text, &mut room)?;
     token::spend(bytes.len())?;
     all.merge(bytes).map_err(corrupt)?;

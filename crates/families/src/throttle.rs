@@ -30,7 +30,6 @@ use ochre_command::Ctx;
 use ochre_command::args::int;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::Text;
 
 use crate::string::set::store;
 
@@ -131,11 +130,9 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms.checked_mul(NANOS_PER_MILLI).ok_or(TOO_LARGE)?;
     let full_at = match ctx.data.find(key) {
         None => now,
-        Some(entry_ref) => match ctx.data.text_at(key, entry_ref)? {
-            Text::Int(at) => at,
-            Text::Bytes(text) => int(text)?,
-            Text::Blob(_) => return Err(outcome::NOT_INTEGER),
-        },
+        Some(entry_ref) => {
+            ctx.data.text_at(key, entry_ref)?.integer().ok_or(outcome::NOT_INTEGER)?
+        }
     };
     let outcome = bucket.take(quantity, now, full_at)?;
     if let Some(full_at) = outcome.full_at.filter(|full_at| quantity > 0 && *full_at > now) {

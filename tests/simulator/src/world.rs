@@ -15,7 +15,7 @@ use std::time::Duration;
 use ochre_base::trace::{self, Trace};
 use ochre_disk::testing::{Image, Operation, TestDisk};
 use ochre_engine::engine::Engine;
-use ochre_keyspace::db::{Key, Text};
+use ochre_keyspace::db::{Key, TextBuffer};
 use ochre_keyspace::shard::Shard;
 use ochre_os::simulation::{Exit, ProcessId, Settings, Simulation, uncharged};
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
@@ -400,7 +400,8 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
         let key = Key::new(name.as_bytes());
         state.last[journal] =
             engine.shards.try_read_one(engine.shards.of(key.hash), |shard| {
-                let value = string(shard, key)?;
+                let mut buffer = TextBuffer::default();
+                let value = string(shard, key, &mut buffer)?;
                 let last = history.journals.learn(journal, value, time);
                 if last.is_none() && history.violations.is_empty() {
                     let end = String::from_utf8_lossy(&value[value.len().saturating_sub(48)..]);
@@ -421,15 +422,11 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
 
 /// The value of a string in database 0; `None` if a slow command may have detached the key from its
 /// shard.
-fn string<'a>(shard: &'a Shard, key: Key<'_>) -> Option<&'a [u8]> {
+fn string<'a>(shard: &'a Shard, key: Key<'_>, buffer: &'a mut TextBuffer) -> Option<&'a [u8]> {
     if shard.has_detached() {
         return None;
     }
     let db = shard.db(0);
     let Some(found) = db.find(key) else { return Some(b"") };
-    Some(match db.text(&db.entry(found)) {
-        Some(Text::Bytes(bytes)) => bytes,
-        Some(Text::Blob(blob)) => blob,
-        Some(Text::Int(_)) | None => b"no text",
-    })
+    Some(db.text(&db.entry(found)).map_or(b"no text", |text| text.bytes(buffer)))
 }

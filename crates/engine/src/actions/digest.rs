@@ -10,7 +10,7 @@ use ochre_base::slot::slot_of;
 use ochre_base::slot_set::SlotSet;
 use ochre_command::Key;
 use ochre_command::data::type_of;
-use ochre_keyspace::db::{Stored, Text};
+use ochre_keyspace::db::{Stored, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{DbIndex, Shard};
@@ -115,12 +115,11 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
     let mut room = [0; 20];
     let mut other = [0; 20];
     match kind {
-        Type::String => match db.text(entry) {
-            Some(Text::Bytes(bytes)) => sum.mix(bytes),
-            Some(Text::Int(n)) => sum.mix(ochre_base::num::format_i64(n, &mut room)),
-            Some(Text::Blob(blob)) => sum.mix(blob),
-            None => {}
-        },
+        Type::String => {
+            if let Some(text) = db.text(entry) {
+                sum.mix(text.bytes(&mut TextBuffer::default()));
+            }
+        }
         Type::List => {
             for element in stored.list().into_iter().flat_map(ListRef::iter) {
                 sum.mix(element.text(&mut room));

@@ -13,8 +13,7 @@
 //! for frequent polling, and leaves this one out beyond [`KEYS_MAX`] keys. Streams and sketches
 //! have no line. Source: documentation of INFO of Redis 8.0.
 
-use ochre_base::num::{I64_TEXT_MAX, format_i64};
-use ochre_keyspace::db::{Db, Text};
+use ochre_keyspace::db::Db;
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
@@ -136,12 +135,7 @@ fn label(bucket: usize) -> String {
 /// Returns an entry's index in [`TYPES`] and its size; `None` for types without a histogram.
 fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
     if let Some(text) = db.text(entry) {
-        let len = match text {
-            Text::Int(n) => format_i64(n, &mut [0; I64_TEXT_MAX]).len(),
-            Text::Bytes(bytes) => bytes.len(),
-            Text::Blob(bytes) => bytes.len(),
-        };
-        return Some((0, len));
+        return Some((0, text.length()));
     }
     let stored = db.stored(entry);
     let list = || stored.list().map(|list| (1, list.len()));

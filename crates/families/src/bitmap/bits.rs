@@ -5,15 +5,15 @@
 use std::ops::Range;
 
 use ochre_base::compat::Compat;
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_keyspace::db::TextBuffer;
 use ochre_types::bitmap;
 
-use super::{bit_offset, text_bytes, with_bytes_mut};
+use super::{bit_offset, with_bytes_mut};
 
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const WRITES: KeySpec =
@@ -64,9 +64,7 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
     let old_len = match entry_ref {
-        Some(entry_ref) => {
-            text_bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len()
-        }
+        Some(entry_ref) => ctx.data.text_at(key, entry_ref)?.length(),
         None => 0,
     };
     let len = (at / 8) as usize + 1;
@@ -83,8 +81,8 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
 fn getbit(ctx: &mut Ctx<'_>) -> Result {
     let at = bit_offset(ctx, ctx.args[2])?;
     let key = ctx.key(1);
-    let mut room = [0; I64_TEXT_MAX];
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text_bytes(text, &mut room));
+    let mut room = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
     ctx.reply.integer(i64::from(bitmap::bit(text, at)));
     Ok(())
 }
@@ -141,8 +139,8 @@ fn bitcount(ctx: &mut Ctx<'_>) -> Result {
     }
     let part = Part::parse(ctx.args, 2)?;
     let key = ctx.key(1);
-    let mut room = [0; I64_TEXT_MAX];
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text_bytes(text, &mut room));
+    let mut room = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
     // Reversed negative bounds may both clamp to the start of the string. BITPOS searches there,
     // but BITCOUNT does not.
     let crossed = part.start < 0 && part.end < 0 && part.start > part.end;
@@ -170,8 +168,8 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
 
-    let mut room = [0; I64_TEXT_MAX];
-    let text = text_bytes(text, &mut room);
+    let mut room = TextBuffer::default();
+    let text = text.bytes(&mut room);
     let found = match part.bits(text.len()) {
         None => None,
         Some(bits) => {

@@ -3,14 +3,13 @@
 //! The sources are read in place; the result is a new string under the destination, which may be
 //! among the sources.
 
-use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
-use ochre_keyspace::db::Text;
+use ochre_keyspace::db::{Text, TextBuffer};
 use ochre_types::bitmap::{self, Operation};
 use smallvec::SmallVec;
 
@@ -97,18 +96,12 @@ fn combine(data: &Data<'_>, operation: Operation, sources: &[Key<'_>]) -> Result
         let entry_ref = data.db_of(*source).find(*source);
         texts.push(entry_ref.map(|entry_ref| data.text_at(*source, entry_ref)).transpose()?);
     }
-    let mut rooms: SmallVec<[[u8; I64_TEXT_MAX]; 8]> = SmallVec::new();
-    rooms.resize(texts.len(), [0; I64_TEXT_MAX]);
-    let slices: SmallVec<[&[u8]; 8]> = texts
-        .iter()
-        .zip(&mut rooms)
-        .map(|(text, room)| match text {
-            None => &[][..],
-            Some(Text::Bytes(bytes)) => bytes,
-            Some(Text::Int(n)) => format_i64(*n, room),
-            Some(Text::Blob(blob)) => &blob[..],
-        })
-        .collect();
+    let mut rooms: SmallVec<[_; 8]> = SmallVec::from_elem(TextBuffer::default(), texts.len());
+    let mut slices: SmallVec<[&[u8]; 8]> = SmallVec::new();
+    for (text, room) in texts.iter().zip(&mut rooms) {
+        slices.push(text.map_or(&[][..], |text| text.bytes(room)));
+        token::check()?;
+    }
     token::reserve(slices.iter().map(|slice| slice.len()).max().unwrap_or(0))?;
     Ok(bitmap::combine(operation, &slices))
 }

@@ -3,16 +3,16 @@
 //! All operations are parsed before any runs. A command that only reads creates no key; one that
 //! writes first makes the string long enough for all its writes, then runs its operations in order.
 
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
+use ochre_keyspace::db::TextBuffer;
 use ochre_types::bitmap::field::{Field, Overflow};
 use smallvec::SmallVec;
 
-use super::{scaled_offset, text_bytes, with_bytes_mut};
+use super::{scaled_offset, with_bytes_mut};
 
 const COST: &str = "O(1) for each operation";
 
@@ -176,8 +176,8 @@ fn bitfield_ro(ctx: &mut Ctx<'_>) -> Result {
 
 fn read(ctx: &mut Ctx<'_>, operations: &[Operation]) -> Result {
     let key = ctx.key(1);
-    let mut room = [0; I64_TEXT_MAX];
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text_bytes(text, &mut room));
+    let mut room = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
     ctx.reply.array(operations.len());
     for operation in operations {
         ctx.reply.integer(operation.field.read(text, operation.offset));
@@ -189,9 +189,7 @@ fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
     let old_len = match entry_ref {
-        Some(entry_ref) => {
-            text_bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len()
-        }
+        Some(entry_ref) => ctx.data.text_at(key, entry_ref)?.length(),
         None => 0,
     };
 

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use ochre_base::clock::Millis;
 use ochre_base::memory;
-use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
+use ochre_base::num::parse_i64;
 use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Data, Key};
-use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Text};
+use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, TextBuffer};
 use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 use smallvec::SmallVec;
@@ -30,16 +30,6 @@ const BAD_OFFSET: ReplyError =
 /// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
-
-/// The bytes of a string value. An integer is formatted into `room`.
-#[inline]
-pub(crate) fn text_bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> &'a [u8] {
-    match text {
-        Text::Bytes(bytes) => bytes,
-        Text::Int(n) => format_i64(n, room),
-        Text::Blob(blob) => blob,
-    }
-}
 
 /// Parses a bit offset and checks it against the maximum string length.
 #[inline]
@@ -67,7 +57,7 @@ pub(crate) fn with_bytes_mut<R>(
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> Result<R> {
     let old_len = match entry_ref {
-        Some(entry_ref) => text_bytes(data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len(),
+        Some(entry_ref) => data.text_at(key, entry_ref)?.length(),
         None => 0,
     };
     if len > old_len {
@@ -97,8 +87,8 @@ pub(crate) fn with_bytes_mut<R>(
         return Ok(change(small));
     }
 
-    let mut room = [0; I64_TEXT_MAX];
-    let old = text_bytes(data.text_at(key, entry_ref)?, &mut room);
+    let mut room = TextBuffer::default();
+    let old = data.text_at(key, entry_ref)?.bytes(&mut room);
     let old: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
     Ok(make(data, key, Some(entry_ref), &old, len, change))
 }

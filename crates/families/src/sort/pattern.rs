@@ -11,10 +11,8 @@
 //! of the key. A key that is absent or of another type gives nothing. Source: documentation of
 //! SORT.
 
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::{Data, Key};
-
-use crate::bitmap::text_bytes;
+use ochre_keyspace::db::TextBuffer;
 
 /// A parsed BY or GET pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +61,7 @@ impl<'a> Pattern<'a> {
         let key = Key::new(&name);
         let Some(field) = field else {
             let Ok(Some(text)) = data.text(key) else { return false };
-            out.extend_from_slice(text_bytes(text, &mut [0; I64_TEXT_MAX]));
+            out.extend_from_slice(text.bytes(&mut TextBuffer::default()));
             return true;
         };
         let now = data.env.expiry_now.max(0) as u64;

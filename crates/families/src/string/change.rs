@@ -6,19 +6,16 @@
 use std::sync::Arc;
 
 use ochre_base::memory;
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_base::token;
 use ochre_command::args::int;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
-use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue};
+use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, TextBuffer};
 use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 use smallvec::SmallVec;
-
-use super::{bytes, length};
 
 /// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
@@ -61,7 +58,7 @@ fn append(ctx: &mut Ctx<'_>) -> Result {
             tail.len()
         }
         Some(entry_ref) => {
-            let len = length(ctx.data.text_at(key, entry_ref)?);
+            let len = ctx.data.text_at(key, entry_ref)?.length();
             let end = within_limit(ctx, len, tail.len())?;
             overwrite(ctx, key, entry_ref, len, tail)?;
             end
@@ -82,7 +79,7 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     let entry_ref = ctx.data.find(key);
     let len = match entry_ref {
         None => 0,
-        Some(entry_ref) => length(ctx.data.text_at(key, entry_ref)?),
+        Some(entry_ref) => ctx.data.text_at(key, entry_ref)?.length(),
     };
     if part.is_empty() {
         ctx.reply.integer(len as i64);
@@ -144,8 +141,8 @@ fn overwrite(
         return Ok(());
     }
 
-    let mut room = [0; I64_TEXT_MAX];
-    let old = bytes(ctx.data.text_at(key, entry_ref)?, &mut room);
+    let mut room = TextBuffer::default();
+    let old = ctx.data.text_at(key, entry_ref)?.bytes(&mut room);
     let len = old.len().max(end);
     if len <= INLINE_STRING_MAX {
         let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);

@@ -7,13 +7,11 @@
 //! Cost: O(N) in the length of the string; nothing is stored. Source: documentation of Redis 8.4;
 //! XXH3 as specified by xxHash 0.8.
 
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_keyspace::db::TextBuffer;
 use xxhash_rust::xxh3::xxh3_64;
-
-use super::bytes;
 
 /// Length of a digest, in hexadecimal digits.
 pub(super) const LEN: usize = 16;
@@ -46,7 +44,7 @@ fn digest(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     match ctx.data.text(key)? {
         None => ctx.reply.null(),
-        Some(text) => ctx.reply.bulk(of(bytes(text, &mut [0; I64_TEXT_MAX]))),
+        Some(text) => ctx.reply.bulk(of(text.bytes(&mut TextBuffer::default()))),
     }
     Ok(())
 }

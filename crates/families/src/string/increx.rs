@@ -17,16 +17,15 @@
 
 use ochre_base::clock::Millis;
 use ochre_base::long_double::LongDouble;
-use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
+use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
-use ochre_keyspace::db::NewValue;
+use ochre_keyspace::db::{NewValue, TextBuffer};
 use ochre_types::table::EntryRef;
 
-use super::bytes;
 use super::options::{Expiry, Unit};
 use crate::expire::note_past;
 
@@ -135,8 +134,9 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
     let mut room = [0; I64_TEXT_MAX];
     let old = match entry_ref {
         None => 0,
-        Some(entry_ref) => parse_i64(bytes(ctx.data.text_at(key, entry_ref)?, &mut room))
-            .ok_or(outcome::NOT_INTEGER)?,
+        Some(entry_ref) => {
+            ctx.data.text_at(key, entry_ref)?.integer().ok_or(outcome::NOT_INTEGER)?
+        }
     };
 
     // Add in 128 bits to avoid overflow. The clamped result fits in 64 bits again.
@@ -176,7 +176,7 @@ fn by_float(
     let old = match entry_ref {
         None => Number::parse(b"0"),
         Some(entry_ref) => {
-            Number::parse(bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]))
+            Number::parse(ctx.data.text_at(key, entry_ref)?.bytes(&mut TextBuffer::default()))
         }
     };
     let old = old.ok_or(outcome::NOT_FLOAT)?;

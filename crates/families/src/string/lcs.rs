@@ -4,15 +4,12 @@
 //! dropping a byte from the second string. Time and space are O(N*M); a table larger than
 //! `proto-max-bulk-len` is rejected.
 
-use ochre_base::num::I64_TEXT_MAX;
 use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::Text;
-
-use super::bytes;
+use ochre_keyspace::db::{Text, TextBuffer};
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
@@ -92,8 +89,8 @@ fn lcs(ctx: &mut Ctx<'_>) -> Result {
 fn operand(ctx: &mut Ctx<'_>, at: usize) -> Result<Vec<u8>> {
     let key = ctx.key(at);
     let text = ctx.data.text(key).map_err(|_| NOT_STRINGS)?;
-    let mut room = [0; I64_TEXT_MAX];
-    Ok(bytes(text.unwrap_or(Text::Bytes(b"")), &mut room).to_vec())
+    let mut room = TextBuffer::default();
+    Ok(text.unwrap_or(Text::Bytes(b"")).bytes(&mut room).to_vec())
 }
 
 fn reply_runs(ctx: &mut Ctx<'_>, options: &Options, runs: &[Run], total: u32) {

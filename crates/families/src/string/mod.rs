@@ -5,7 +5,6 @@
 //!
 //! Source: documentation of the string commands of Redis 8.8 and Valkey 9.1.
 
-use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Reply;
 use ochre_keyspace::db::Text;
 
@@ -31,20 +30,4 @@ fn write(reply: &mut Reply<'_>, text: Text<'_>) {
         Text::Blob(blob) if blob.len() > SHARED_MIN => reply.shared_bulk(blob),
         Text::Blob(blob) => reply.bulk(&blob[..]),
     }
-}
-
-/// The bytes of a string value. An integer is formatted into `room`.
-#[inline]
-fn bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> &'a [u8] {
-    match text {
-        Text::Bytes(bytes) => bytes,
-        Text::Int(n) => format_i64(n, room),
-        Text::Blob(blob) => blob,
-    }
-}
-
-/// The length of a string in bytes.
-#[inline]
-fn length(text: Text<'_>) -> usize {
-    bytes(text, &mut [0; I64_TEXT_MAX]).len()
 }

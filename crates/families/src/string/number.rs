@@ -4,13 +4,12 @@
 //! 80-bit precision and is logged as a SET of its result, so replicas do not recompute it.
 
 use ochre_base::long_double::LongDouble;
-use ochre_base::num::parse_i64;
 use ochre_command::Ctx;
 use ochre_command::args::int;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::{NewValue, Text};
+use ochre_keyspace::db::{NewValue, Text, TextBuffer};
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 const COUNTS: KeySpec =
@@ -82,12 +81,8 @@ fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
         Some(entry_ref) => {
             let db = ctx.data.db_of(key);
             let entry = db.entry(entry_ref);
-            let old = match db.text(&entry).ok_or(outcome::WRONG_TYPE)? {
-                Text::Int(n) => n,
-                // After APPEND or SETRANGE, a raw string may hold a valid integer.
-                Text::Bytes(bytes) => parse_i64(bytes).ok_or(outcome::NOT_INTEGER)?,
-                Text::Blob(_) => return Err(outcome::NOT_INTEGER),
-            };
+            let text = db.text(&entry).ok_or(outcome::WRONG_TYPE)?;
+            let old = text.integer().ok_or(outcome::NOT_INTEGER)?;
             (old, entry.expiry)
         }
     };
@@ -107,8 +102,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>) -> Result {
         Some(entry_ref) => {
             let old = match ctx.data.text_at(key, entry_ref)? {
                 Text::Int(n) => Some(LongDouble::from_i64(n)),
-                Text::Bytes(bytes) => LongDouble::parse(bytes),
-                Text::Blob(blob) => LongDouble::parse(blob),
+                text => LongDouble::parse(text.bytes(&mut TextBuffer::default())),
             };
             (old.ok_or(outcome::NOT_FLOAT)?, ctx.data.expiry_at(key, entry_ref))
         }

@@ -9,9 +9,10 @@ use ochre_command::data::Class;
 use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
+use ochre_keyspace::db::TextBuffer;
 
 use super::options::{Expiry, Options, Syntax};
-use super::{bytes, length, write};
+use super::write;
 use crate::expire::note_past;
 
 const READ: Flags = Flags::READONLY;
@@ -89,8 +90,8 @@ fn getrange(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.bulk("");
         return Ok(());
     };
-    let mut room = [0; I64_TEXT_MAX];
-    let text = bytes(text, &mut room);
+    let mut room = TextBuffer::default();
+    let text = text.bytes(&mut room);
     ctx.reply.bulk(&text[part(text.len(), start, end)]);
     Ok(())
 }
@@ -114,7 +115,7 @@ fn part(len: usize, start: i64, end: i64) -> Range<usize> {
 
 fn strlen(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    let len = ctx.data.text(key)?.map_or(0, length);
+    let len = ctx.data.text(key)?.map_or(0, |text| text.length());
     ctx.reply.integer(len as i64);
     Ok(())
 }

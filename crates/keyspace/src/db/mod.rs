@@ -17,6 +17,7 @@ mod due;
 mod labels;
 mod prefetching;
 mod slots;
+mod text;
 mod walk;
 
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use crate::snapshot::{Opens, Ticket, Walk};
 
 pub use defrag::{DbCursor, Defragged};
 use slots::SlotCounts;
+pub use text::{Text, TextBuffer};
 
 /// Maximum size of an inline string, in bytes.
 pub const INLINE_STRING_MAX: usize = 1536;
@@ -60,17 +62,6 @@ impl<'a> Key<'a> {
     pub fn new(name: &'a [u8]) -> Self {
         Self { name, hash: hash_key(name) }
     }
-}
-
-/// A borrowed string value.
-#[derive(Clone, Copy, Debug)]
-pub enum Text<'a> {
-    /// A string stored inline in the entry.
-    Bytes(&'a [u8]),
-    /// A string stored as an integer.
-    Int(i64),
-    /// A large string, which a reply may share instead of copying.
-    Blob(&'a Arc<Vec<u8>>),
 }
 
 /// A value to be stored whole.

@@ -13,9 +13,7 @@ type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Millis>)>;
 fn text_of(db: &Db, slot: EntryRef) -> Vec<u8> {
     let entry = db.entry(slot);
     match db.text(&entry) {
-        Some(Text::Bytes(bytes)) => bytes.to_vec(),
-        Some(Text::Int(n)) => n.to_string().into_bytes(),
-        Some(Text::Blob(blob)) => blob.to_vec(),
+        Some(text) => text.bytes(&mut TextBuffer::default()).to_vec(),
         None => panic!("a string"),
     }
 }

@@ -12,10 +12,10 @@ use ochre_command::outcome::ReplyError;
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
-use ochre_keyspace::db::NewValue;
+use ochre_keyspace::db::{NewValue, TextBuffer};
 
 use super::options::{Condition, Expiry, Options, Syntax, Unit};
-use super::{bytes, write};
+use super::write;
 use crate::expire::note_past;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -139,8 +139,8 @@ fn meets(ctx: &mut Ctx<'_>, key: Key<'_>, condition: Condition<'_>) -> Result<bo
     if !condition.compares() {
         return Ok(condition == Condition::Present);
     }
-    let mut room = [0; I64_TEXT_MAX];
-    Ok(condition.holds_for(bytes(ctx.data.text_at(key, entry_ref)?, &mut room)))
+    let mut room = TextBuffer::default();
+    Ok(condition.holds_for(ctx.data.text_at(key, entry_ref)?.bytes(&mut room)))
 }
 
 /// Writes the string under `key`, or null.
