@@ -349,7 +349,10 @@ impl<'a> Data<'a> {
         let limits = self.env.limits;
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
-        if matches!(db.entry(entry_ref).kind, Kind::Bytes | Kind::RawBytes | Kind::Int) {
+        if matches!(
+            db.entry(entry_ref).kind,
+            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Compressed
+        ) {
             return Err(WRONG_TYPE);
         }
 
@@ -390,6 +393,7 @@ impl<'a> Data<'a> {
         };
 
         let db = self.locked.db_mut(self.db, key);
+        self.env.shards.compression.prepare(db, &mut value);
         let old = db.put(key, entry_ref, value, expiry, access);
         if old.is_some() {
             self.env.lazy_free.free(old);

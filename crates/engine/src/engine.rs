@@ -150,6 +150,7 @@ pub struct Engine {
     pub diagnostics: Diagnostics,
     /// The latest key scans of MEMORY PREFIXES, one for each database.
     pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
+    pub(crate) compressor: crate::state::compressor::Compressor,
     meter: Mutex<Meter>,
     /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
     pub(crate) over_maxmemory: Mutex<Stopwatch>,
@@ -263,6 +264,7 @@ impl Engine {
             latency: Mutex::default(),
             diagnostics: Diagnostics::default(),
             walks: Mutex::default(),
+            compressor: Default::default(),
             meter: Mutex::default(),
             over_maxmemory: Mutex::default(),
             runtime: Mutex::new(Arc::new(runtime)),

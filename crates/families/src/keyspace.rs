@@ -382,6 +382,9 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
         }
     }
 
+    if reach == Flush::All {
+        ctx.data.env.shards.compression.note_flush();
+    }
     if reach == Flush::All || db == 0 {
         for service in ctx.data.env.server.services() {
             service.clear();

@@ -7,7 +7,7 @@ use ochre_base::compat::Compat;
 use ochre_command::Ctx;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::{Stored, Text};
+use ochre_keyspace::db::{Stored, Text, TextBuffer};
 use ochre_keyspace::entry::Kind;
 use ochre_types::form::Named;
 use ochre_types::hash::HashRef;
@@ -117,7 +117,8 @@ pub fn serialized_length(stored: &Stored<'_>, compress: bool) -> usize {
     const ENVELOPE: usize = 1 + 2 + 8;
 
     let dialect = ochre_rdb::Dialect::REDIS_8.compress(compress);
-    ochre_rdb::dump(crate::dump::value_ref(stored), &dialect).len() - ENVELOPE
+    ochre_rdb::dump(crate::dump::value_ref(stored, &mut TextBuffer::default()), &dialect).len()
+        - ENVELOPE
 }
 
 fn freq(ctx: &mut Ctx<'_>) -> Result {

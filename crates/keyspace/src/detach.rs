@@ -195,8 +195,11 @@ impl<'k> Locked<'k> {
 pub fn type_of(stored: &Stored<'_>) -> Type {
     match stored {
         Stored::Object(value) => value.type_of(),
+        Stored::Compressed(_) => Type::String,
         Stored::Inline(kind, _) => match kind {
-            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Object => Type::String,
+            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Compressed | Kind::Object => {
+                Type::String
+            }
             Kind::List => Type::List,
             Kind::Hash | Kind::HashEx | Kind::HashNamedLarge | Kind::HashExNamedLarge => Type::Hash,
             Kind::Ints | Kind::Set | Kind::SetNamedLarge => Type::Set,

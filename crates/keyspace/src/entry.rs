@@ -55,6 +55,8 @@ pub enum Kind {
     SetNamedLarge = 12,
     /// A small sorted set that reports the encoding of a large one.
     ZsetNamedLarge = 13,
+    /// A compressed string: see [`crate::compression`].
+    Compressed = 14,
 }
 
 impl Kind {
@@ -74,6 +76,7 @@ impl Kind {
             11 => Self::HashExNamedLarge,
             12 => Self::SetNamedLarge,
             13 => Self::ZsetNamedLarge,
+            14 => Self::Compressed,
             _ => Self::Object,
         }
     }
@@ -373,7 +376,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn kinds() -> impl Strategy<Value = Kind> {
-        (0u8..14).prop_map(Kind::from_bits)
+        (0u8..15).prop_map(Kind::from_bits)
     }
 
     proptest! {

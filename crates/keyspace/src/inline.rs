@@ -37,6 +37,7 @@ pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
 pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     match kind {
         Kind::Bytes | Kind::RawBytes | Kind::Object => Value::Str(Arc::new(bytes)),
+        Kind::Compressed => unreachable!("a compressed string needs its dictionary"),
         Kind::Int => {
             let mut text = [0; 20];
             Value::Str(Arc::new(format_i64(int_value(&bytes), &mut text).to_vec()))

@@ -7,6 +7,7 @@
 
 pub mod admission;
 pub mod census;
+pub mod compression;
 pub mod db;
 pub mod detach;
 pub mod entry;

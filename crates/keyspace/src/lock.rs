@@ -25,6 +25,7 @@ use smallvec::SmallVec;
 use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
 use crate::census::Census;
+use crate::compression::Compression;
 use crate::db::{Db, Key};
 use crate::evict::adaptive::Model;
 use crate::shard::{DbIndex, Shard};
@@ -182,6 +183,8 @@ pub struct Shards {
     pub(crate) private: Mutex<Vec<&'static Shards>>,
     /// The experience of the adaptive eviction policies.
     pub model: Model,
+    /// The dictionaries of compressed strings.
+    pub compression: Compression,
 }
 
 /// The held locks, in ascending order.
@@ -243,6 +246,7 @@ impl Shards {
             census,
             private: Mutex::default(),
             model: Model::default(),
+            compression: Compression::default(),
         }
     }
 

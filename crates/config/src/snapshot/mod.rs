@@ -343,6 +343,8 @@ settings! {
         pub maxmemory_policy: EvictionPolicy = "maxmemory-policy",
         /// The server version whose behavior is emulated.
         pub compat: Compat = "compat",
+        /// Whether strings are compressed in memory.
+        pub value_compression: bool = "value-compression",
         /// Keys sampled per eviction.
         pub maxmemory_samples: u32 = "maxmemory-samples",
         /// Effort spent on eviction before a command proceeds, 0

@@ -38,6 +38,13 @@ pub(super) const ROWS: &[Directive] = &[
          keys with a TTL.",
     ),
     row(
+        "value-compression",
+        Kind::Bool,
+        "no",
+        "Compress strings of 96 bytes to 32 KB in memory, with a dictionary that the server trains on \
+         its values.",
+    ),
+    row(
         "maxmemory-samples",
         count(1, 64, "keys"),
         "5",

@@ -25,7 +25,7 @@ use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
 use ochre_families::dump::{rebuild, value_ref};
-use ochre_keyspace::db::{Db, Stored};
+use ochre_keyspace::db::{Db, Stored, TextBuffer};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
@@ -94,7 +94,9 @@ impl Stream {
     fn push_key(&mut self, index: DbIndex, db: &Db, key: Key<'_>, env: &Env<'_>) {
         let Some(slot) = db.find(key) else { return self.push(index, &[b"DEL", key.name]) };
         let entry = db.entry(slot);
-        for words in rebuild(key.name, value_ref(&db.stored(&entry)), entry.expiry, env) {
+        let mut buffer = TextBuffer::default();
+        let value = value_ref(&db.stored(&entry), &mut buffer);
+        for words in rebuild(key.name, value, entry.expiry, env) {
             self.push(index, &Vec::from_iter(words.iter().map(Vec::as_slice)));
         }
     }

@@ -240,6 +240,14 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "on",
         ),
         sub(
+            "replace-dictionary",
+            2,
+            NONE,
+            replace_dictionary,
+            "Starts the training of a new dictionary for value-compression.",
+            "",
+        ),
+        sub(
             "slow-commands",
             3,
             NONE,
@@ -430,6 +438,12 @@ fn aof_flush_sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn replicate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     cx.log_command(&args[2..]);
+    cx.reply().ok();
+    Ok(())
+}
+
+fn replace_dictionary(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.shards.compression.force_round();
     cx.reply().ok();
     Ok(())
 }

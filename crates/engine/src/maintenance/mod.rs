@@ -1,5 +1,6 @@
 //! Deletions that no client asks for: eviction and active expiry.
 
+pub mod compression;
 pub mod dormant;
 pub mod eviction;
 pub mod expiry;

@@ -108,6 +108,7 @@ pub fn empty(engine: &'static Engine, lazy_free: &LazyFree, now: Now, lazy: bool
             engine.log.append(&mut effects);
         }
 
+        engine.shards.compression.note_flush();
         engine.primary_link.forget_data();
         engine.primary_link.end_divergence();
 

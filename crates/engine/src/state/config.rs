@@ -138,6 +138,7 @@ impl RuntimeConfig {
     pub(crate) fn configure(&self, shards: &Shards) {
         ochre_base::memory::set_limit(self.maxmemory);
         shards.model.set_capacity(self.maxmemory);
+        shards.compression.switch(self.settings.value_compression);
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod clients;
 pub mod cluster;
+pub(crate) mod compressor;
 pub mod config;
 pub mod debug;
 pub mod diagnostics;

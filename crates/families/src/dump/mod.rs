@@ -17,7 +17,8 @@ use ochre_command::data::{Class, Env};
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::server::Server;
 use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Stored};
+use ochre_keyspace::compression;
+use ochre_keyspace::db::{NewValue, Stored, Text, TextBuffer};
 use ochre_keyspace::entry::Kind;
 use ochre_rdb::dump::{RestoreError, dump_without_field_expiry};
 use ochre_rdb::{Content, Dialect, Family, LoadError, LoadedValue, ValueRef};
@@ -73,10 +74,11 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// Borrows a stored value for saving.
-pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
+pub fn value_ref<'a>(stored: &Stored<'a>, buffer: &'a mut TextBuffer) -> ValueRef<'a> {
     match *stored {
         Stored::Object(value) => ValueRef::from(value),
         Stored::Inline(Kind::Bytes | Kind::RawBytes, bytes) => ValueRef::Text(bytes),
+        Stored::Compressed(value) => ValueRef::Text(Text::Compressed(value).bytes(buffer)),
         Stored::Inline(Kind::Int, bytes) => ValueRef::Int(integer(bytes)),
         Stored::Inline(_, bytes) => {
             if let Some(hash) = stored.hash() {
@@ -113,7 +115,8 @@ pub enum Form {
 
 /// A value's DUMP payload, compressed according to `rdbcompression`.
 pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
-    let value = value_ref(stored);
+    let mut buffer = TextBuffer::default();
+    let value = value_ref(stored, &mut buffer);
     let content = Content { has_field_expiry: value.has_field_expiry(), has_functions: false };
     let readers = env.readers();
     let dialect = match form {
@@ -178,7 +181,7 @@ pub fn rebuild(
 pub fn new_value(value: LoadedValue, text: &mut Vec<u8>) -> NewValue<'_> {
     match value {
         LoadedValue::Int(n) => NewValue::Int(n),
-        LoadedValue::Text(bytes) if bytes.len() > INLINE_STRING_MAX => {
+        LoadedValue::Text(bytes) if bytes.len() > *compression::LENGTHS.end() => {
             NewValue::Whole(Value::Str(Arc::new(bytes)))
         }
         LoadedValue::Text(bytes) => {

@@ -6,7 +6,7 @@
 //! Source: documentation of the string commands of Redis 8.8 and Valkey 9.1.
 
 use ochre_command::Reply;
-use ochre_keyspace::db::Text;
+use ochre_keyspace::db::{Text, TextBuffer};
 
 pub mod change;
 pub mod digest;
@@ -28,6 +28,11 @@ fn write(reply: &mut Reply<'_>, text: Text<'_>) {
         Text::Bytes(bytes) => reply.bulk(bytes),
         Text::Int(n) => reply.bulk_i64(n),
         Text::Blob(blob) if blob.len() > SHARED_MIN => reply.shared_bulk(blob),
-        Text::Blob(blob) => reply.bulk(&blob[..]),
+        _ => write_copy(reply, text),
     }
+}
+
+#[inline(never)]
+fn write_copy(reply: &mut Reply<'_>, text: Text<'_>) {
+    reply.bulk(text.bytes(&mut TextBuffer::default()));
 }

@@ -12,6 +12,7 @@
 //! Invariants: an entry of kind `Object` names a live object and no two entries name the same;
 //! collections are never empty; `expires` of an entry agrees with its segment's deadline count.
 
+mod compressed;
 mod defrag;
 mod due;
 mod labels;
@@ -30,6 +31,7 @@ use ochre_types::pool::Pool;
 use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
 
+use crate::compression::{Compressed, Dictionary};
 use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
 use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
@@ -77,6 +79,8 @@ pub enum NewValue<'a> {
     Whole(Value),
     /// A value moved from another key, in its stored form.
     Detached(Detached),
+    /// A string from [`crate::compression::Compression::prepare`], whose dictionary the database holds.
+    Compressed(Vec<u8>),
 }
 
 /// A value removed from its key, in its stored form.
@@ -84,6 +88,8 @@ pub enum NewValue<'a> {
 pub enum Detached {
     /// A small value: its kind and its bytes.
     Inline(Kind, Vec<u8>),
+    /// A compressed string with its dictionary.
+    Compressed(Arc<Dictionary>, Vec<u8>),
     /// A large value, stored outside its entry.
     Object(Value),
     /// A large value that a snapshot is still capturing in parts.
@@ -106,6 +112,8 @@ pub struct TakenValue {
 pub enum Stored<'a> {
     /// A small value in its entry.
     Inline(Kind, &'a [u8]),
+    /// A compressed string.
+    Compressed(Compressed<'a>),
     /// A large value, stored outside its entry.
     Object(&'a Value),
 }
@@ -140,6 +148,7 @@ pub struct Db {
     /// Index of hashes with expiring fields.
     field_expiries: FieldExpiries,
     labels: labels::Labels,
+    pub(crate) dictionaries: compressed::Dictionaries,
     /// The value of the snapshot bit in entries that the last snapshot has copied, or that were
     /// created after it began.
     mark: bool,
@@ -160,6 +169,7 @@ impl Default for Db {
             scratch: Vec::new(),
             field_expiries: FieldExpiries::default(),
             labels: labels::Labels::default(),
+            dictionaries: compressed::Dictionaries::default(),
             mark: false,
             walk: None,
             opens: None,
@@ -226,6 +236,9 @@ impl Db {
                 return Stored::Object(value);
             }
         }
+        if entry.kind == Kind::Compressed {
+            return Stored::Compressed(self.dictionaries.view(entry.value));
+        }
         Stored::Inline(entry.kind, entry.value)
     }
 
@@ -235,6 +248,7 @@ impl Db {
         match entry.kind {
             Kind::Bytes | Kind::RawBytes => Some(Text::Bytes(entry.value)),
             Kind::Int => Some(Text::Int(int_value(entry.value))),
+            Kind::Compressed => Some(Text::Compressed(self.dictionaries.view(entry.value))),
             Kind::Object => match self.stored(entry) {
                 Stored::Object(Value::Str(blob)) => Some(Text::Blob(blob)),
                 _ => None,
@@ -273,6 +287,13 @@ impl Db {
             NewValue::Whole(value) | NewValue::Detached(Detached::Object(value)) => {
                 return self.put_whole(key, slot, value, expiry, access);
             }
+            NewValue::Compressed(stored) => {
+                return self.put_compressed(key, slot, &stored, expiry, access);
+            }
+            NewValue::Detached(Detached::Compressed(dictionary, stored)) => {
+                self.dictionaries.hold(&dictionary);
+                return self.put_compressed(key, slot, &stored, expiry, access);
+            }
             NewValue::Detached(Detached::Open(value, ticket)) => {
                 note_fields(&mut self.field_expiries, key.name, &value);
                 let object = self.objects.add(value);
@@ -298,6 +319,21 @@ impl Db {
             Parts { kind, access, key: key.name, expiry, value: bytes, mark },
             key.hash,
         )
+    }
+
+    #[inline(never)]
+    fn put_compressed(
+        &mut self,
+        key: Key<'_>,
+        slot: Option<EntryRef>,
+        value: &[u8],
+        expiry: Option<Millis>,
+        access: u32,
+    ) -> Option<Value> {
+        self.dictionaries.add(value);
+        let kind = Kind::Compressed;
+        let mark = self.mark;
+        self.write(slot, Parts { kind, access, key: key.name, expiry, value, mark }, key.hash)
     }
 
     fn put_whole(
@@ -366,6 +402,9 @@ impl Db {
         let old_size = old.bytes.len();
         let had_expiry = old.expiry.is_some();
         let old_object = (old.kind == Kind::Object).then(|| old.object());
+        if old.kind == Kind::Compressed {
+            self.dictionaries.remove(old.value);
+        }
 
         match (had_expiry, parts.expiry) {
             (false, Some(at)) => self.table.add_deadline(slot, deadline(at)),
@@ -418,10 +457,17 @@ impl Db {
         let (key, value) = copy.split_at(entry.key.len());
         let mut parts = Parts { kind, access, key, expiry, value, mark: self.mark };
         change(&mut parts);
+        if kind == Kind::Compressed {
+            self.dictionaries.add(value);
+        }
+
         // The hash is unused when the slot is known.
         let old = self.write(Some(slot), parts, 0);
         debug_assert!(old.is_none(), "a rewrite keeps the value");
-        self.scratch = copy;
+        // A compressed value can be far larger than other inline ones, and each shard has such a buffer.
+        if copy.len() <= 2 * INLINE_STRING_MAX {
+            self.scratch = copy;
+        }
     }
 
     /// The access clock of the key at `slot`, without looking at the rest of its entry.
@@ -569,6 +615,9 @@ impl Db {
         if let Some(index) = object {
             self.labels.remove(entry.key, self.objects.get(index));
         }
+        if entry.kind == Kind::Compressed {
+            self.dictionaries.remove(entry.value);
+        }
         self.field_expiries.forget(entry.key);
         if expires {
             self.table.drop_deadline(slot);
@@ -589,14 +638,14 @@ impl Db {
         let kind = entry.kind;
         let expiry = entry.expiry;
         let access = entry.access;
-        let bytes = entry.value.to_vec();
+        let inline = self.copy_inline(&entry);
         let object = (kind == Kind::Object).then(|| entry.object());
         // The ticket is taken first. Otherwise `remove` would keep the value for the snapshot.
         let ticket = object.and_then(|object| self.opens.as_mut()?.remove(object));
         let detached = match (self.remove(slot), ticket) {
             (Some(value), Some(ticket)) => Detached::Open(value, ticket),
             (Some(value), None) => Detached::Object(value),
-            (None, _) => Detached::Inline(kind, bytes),
+            (None, _) => inline,
         };
         self.forget_opens();
         TakenValue { value: detached, expiry, access }
@@ -607,7 +656,17 @@ impl Db {
         let entry = self.entry(slot);
         match self.stored(&entry) {
             Stored::Object(value) => Detached::Object(value.duplicate()),
-            Stored::Inline(kind, bytes) => Detached::Inline(kind, bytes.to_vec()),
+            _ => self.copy_inline(&entry),
+        }
+    }
+
+    fn copy_inline(&self, entry: &Entry<'_>) -> Detached {
+        let bytes = entry.value.to_vec();
+        match entry.kind {
+            Kind::Compressed => {
+                Detached::Compressed(Arc::clone(self.dictionaries.of(&bytes)), bytes)
+            }
+            kind => Detached::Inline(kind, bytes),
         }
     }
 
@@ -632,7 +691,7 @@ impl Db {
     pub fn entry_bytes(&self, entry: &Entry<'_>) -> usize {
         let value = match self.stored(entry) {
             Stored::Object(value) => size_of::<Value>() + value.heap_bytes(),
-            Stored::Inline(..) => 0,
+            Stored::Inline(..) | Stored::Compressed(_) => 0,
         };
         Arena::usable(entry.bytes.len()) + value + 8
     }

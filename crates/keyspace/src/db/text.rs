@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
 
+use crate::compression::Compressed;
+
 /// A borrowed string value.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
@@ -13,12 +15,15 @@ pub enum Text<'a> {
     Int(i64),
     /// A large string, which a reply may share instead of copying.
     Blob(&'a Arc<Vec<u8>>),
+    /// A compressed string.
+    Compressed(Compressed<'a>),
 }
 
 /// Room for the bytes of a string that is stored in another form.
 #[derive(Debug, Default, Clone)]
 pub struct TextBuffer {
     digits: [u8; I64_TEXT_MAX],
+    decompressed: Vec<u8>,
 }
 
 impl<'a> Text<'a> {
@@ -29,13 +34,17 @@ impl<'a> Text<'a> {
             Self::Bytes(bytes) => bytes,
             Self::Int(n) => format_i64(n, &mut buffer.digits),
             Self::Blob(blob) => blob,
+            Self::Compressed(value) => value.decompress(&mut buffer.decompressed),
         }
     }
 
     /// The length of the string, in bytes. O(1).
     #[inline]
     pub fn length(self) -> usize {
-        self.bytes(&mut TextBuffer::default()).len()
+        match self {
+            Self::Compressed(value) => value.length(),
+            _ => self.bytes(&mut TextBuffer::default()).len(),
+        }
     }
 
     /// The integer that the string spells, if any.
@@ -45,7 +54,7 @@ impl<'a> Text<'a> {
             Self::Int(n) => Some(n),
             // After APPEND or SETRANGE, a raw string may hold a valid integer.
             Self::Bytes(bytes) => parse_i64(bytes),
-            Self::Blob(_) => None,
+            Self::Blob(_) | Self::Compressed(_) => None,
         }
     }
 }

@@ -35,6 +35,7 @@ struct Taken {
 
 fn value_of(stored: &Stored<'_>) -> Vec<String> {
     let value = match stored {
+        Stored::Compressed(_) => unreachable!("compression is off"),
         Stored::Inline(kind, bytes) => return vec![format!("{kind:?} {bytes:?}")],
         Stored::Object(value) => value,
     };
@@ -154,6 +155,7 @@ fn state(shards: &Shards) -> State {
                 cursor = db.scan(cursor, |entry| {
                     let stored = db.stored(&entry);
                     let lines = match stored {
+                        Stored::Compressed(_) => unreachable!("compression is off"),
                         Stored::Object(value) => in_parts(value),
                         Stored::Inline(..) => None,
                     };

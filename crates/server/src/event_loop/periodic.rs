@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
-use ochre_engine::maintenance::recording;
+use ochre_engine::maintenance::{compression, recording};
 use ochre_engine::state::snapshots::Work;
 use ochre_engine::worker::Worker;
 
@@ -88,6 +88,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
 
     engine.revisit_shards();
     ochre_engine::request::services::start_threads(engine);
+    compression::start_round(engine);
     if engine.failover.is_on() {
         failover::tick(engine, now_ms);
     }

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::memory::Uncounted;
 use ochre_families::dump::value_ref;
-use ochre_keyspace::db::Stored;
+use ochre_keyspace::compression::Pinned;
+use ochre_keyspace::db::{Stored, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::inline::packed_form;
@@ -55,6 +56,8 @@ pub(super) struct Records {
     clock: AccessClock,
     /// Whether access clocks are written: an eviction policy uses them.
     with_access: bool,
+    /// The dictionaries of the compressed strings among the copies.
+    dictionaries: Pinned,
     /// The snapshot is aborted; further captures are ignored.
     given_up: AtomicBool,
 }
@@ -86,7 +89,12 @@ impl Parts {
 }
 
 impl Records {
-    pub(super) fn new(form: Form, clock: AccessClock, with_access: bool) -> Self {
+    pub(super) fn new(
+        form: Form,
+        clock: AccessClock,
+        with_access: bool,
+        dictionaries: Pinned,
+    ) -> Self {
         Self {
             copies: Copies::default(),
             parts: Mutex::new(Parts {
@@ -99,6 +107,7 @@ impl Records {
             refusal: Mutex::default(),
             clock,
             with_access,
+            dictionaries,
             given_up: AtomicBool::new(false),
         }
     }
@@ -209,9 +218,10 @@ impl Records {
     fn encode(&self, run: &Run, encoder: &mut KeysEncoder) -> Encoded {
         let mut bytes = Vec::with_capacity(run.len());
         let mut keys = run.shared.len();
+        let mut buffer = TextBuffer::default();
         run.for_each(|copy| {
             let meta = self.meta(copy.expiry, copy.access);
-            let value = value_ref(&Stored::Inline(copy.kind, copy.value));
+            let value = value_ref(&self.dictionaries.stored(&copy), &mut buffer);
             self.encode_one(encoder, &mut bytes, copy.key, value, &meta);
             keys += 1;
         });
@@ -225,7 +235,7 @@ impl Records {
 impl Capture for Records {
     fn take(&self, db: DbIndex, entry: &Entry<'_>, stored: Stored<'_>, by: By) {
         let captured = match stored {
-            Stored::Inline(..) => Captured::Entry(entry),
+            Stored::Inline(..) | Stored::Compressed(_) => Captured::Entry(entry),
             Stored::Object(value) => match packed_form(value) {
                 Some((kind, value)) => Captured::Packed(entry, kind, value),
                 None => {

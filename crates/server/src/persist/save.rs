@@ -264,7 +264,8 @@ impl Cut {
             let has_field_expiry = dbs.any(|(_, db)| db.has_field_expiry());
             let content = Content { has_field_expiry, has_functions: !libraries.is_empty() };
             let form = Form::of(settings, predecessor, reader, content);
-            let records = Arc::new(Records::new(form, clock, with_access));
+            let dictionaries = engine.shards.compression.pin();
+            let records = Arc::new(Records::new(form, clock, with_access, dictionaries));
 
             cancel_if_inconsistent(engine, &records);
 

@@ -27,7 +27,7 @@ use ochre_disk::File;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::{Refusal, Replay};
 use ochre_families::dump::value_ref;
-use ochre_keyspace::db::{Db, Key};
+use ochre_keyspace::db::{Db, Key, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -397,7 +397,7 @@ impl Extractor<'_> {
             let payload = match self.later.written.get(&(origin, entry.key.into())) {
                 Some(last) if *last >= end => Vec::new(),
                 _ => ochre_rdb::dump(
-                    value_ref(&data.stored(entry)),
+                    value_ref(&data.stored(entry), &mut TextBuffer::default()),
                     &Dialect::REDIS_8.compress(false),
                 ),
             };

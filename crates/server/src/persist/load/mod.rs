@@ -14,6 +14,7 @@
 //! file.
 
 mod aside;
+mod destination;
 mod error;
 mod expired;
 mod foreign;
@@ -49,6 +50,7 @@ use self::parallel::{Feeder, Load, with_workers};
 use crate::process::log;
 
 pub(crate) use self::aside::TempKeyspace;
+pub(crate) use self::destination::Destination;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
 pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin};
@@ -224,7 +226,7 @@ pub(crate) fn load_into<R: Read>(
 
     let decoder = Decoder {
         engine,
-        aside,
+        destination: Destination { engine, aside },
         options,
         family: reader.family(),
         limits: runtime.limits,
@@ -320,7 +322,7 @@ where
                 }
                 batch = Batch::new(db);
             }
-            Piece::Item(Item::Function(source)) => match decoder.aside {
+            Piece::Item(Item::Function(source)) => match decoder.destination.aside {
                 Some(aside) => aside.keep_function(source),
                 None => load_functions(engine, options.now, &source)?,
             },
@@ -428,8 +430,7 @@ impl Batch {
 /// Decodes batches and inserts their keys, on worker threads.
 struct Decoder<'a> {
     engine: &'static Engine,
-    /// The temporary keyspace to fill, or `None` for the live one.
-    aside: Option<&'a TempKeyspace>,
+    destination: Destination<'a>,
     options: &'a LoadOptions<'a>,
     family: Family,
     limits: Limits,
@@ -477,15 +478,9 @@ impl Decoder<'_> {
         self.empty.fetch_add(empty, Ordering::Relaxed);
         self.expired.fetch_add(expired, Ordering::Relaxed);
         self.keys.fetch_add(ready.len() as u64, Ordering::Relaxed);
-        self.insert(batch.db, ready)
-    }
-
-    /// Runs `visit` on a locked destination shard.
-    fn with_shard<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
-        match self.aside {
-            Some(aside) => visit(&mut aside.shard(id)),
-            None => self.engine.shards.visit(id, visit),
-        }
+        self.insert(batch.db, ready)?;
+        self.destination.keep_compressed(batch.end);
+        Ok(())
     }
 
     /// Inserts keys, locking each shard once.
@@ -501,7 +496,7 @@ impl Decoder<'_> {
             // The buckets of a group are prefetched together, so that their cache misses overlap.
             let mut lines = Lines::default();
             for run in runs() {
-                self.with_shard(run[0].0, |shard| {
+                self.destination.with_shard(run[0].0, |shard| {
                     let db = shard.db(db);
                     for (_, at) in run {
                         db.note_bucket(ready[*at as usize].hash, &mut lines);
@@ -511,7 +506,7 @@ impl Decoder<'_> {
             lines.fetch();
 
             for run in runs() {
-                self.with_shard(run[0].0, |shard| {
+                self.destination.with_shard(run[0].0, |shard| {
                     run.iter().try_for_each(|(_, at)| self.put(shard, db, &mut ready[*at as usize]))
                 })?;
             }
@@ -530,7 +525,9 @@ impl Decoder<'_> {
         }
         let access = self.clock.restored(meta.idle_s, meta.frequency);
         let mut text = Vec::new();
-        db.put(key, slot, new_value(value, &mut text), meta.expire_at_ms, access);
+        let mut value = new_value(value, &mut text);
+        self.engine.shards.compression.prepare(db, &mut value);
+        db.put(key, slot, value, meta.expire_at_ms, access);
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ use ochre_os::channel::channel;
 use ochre_os::thread;
 
 use super::error::ReplayError;
-use crate::persist::load::Pace;
+use crate::persist::load::{Destination, Pace};
 
 /// The remaining commands of a file.
 #[derive(Debug)]
@@ -118,6 +118,7 @@ pub(super) fn replay<R: Read + Send>(
                 ReplayError::Refused { refusal, offset }
             })?;
             engine.loading.reached(commands.before + batch.end);
+            Destination { engine, aside: None }.keep_compressed(batch.end);
 
             if !batch.offsets.is_empty() {
                 count += batch.offsets.len() as u64;

@@ -1,0 +1,96 @@
+//! Runs the rounds of [`training`] on a temporary thread, and estimates what compression would save.
+//!
+//! The thread never waits for a lock, and gives up when a load or a shutdown begins.
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering::SeqCst;
+
+use ochre_keyspace::compression::training::{self, Store};
+use ochre_keyspace::lock::ShardId;
+use ochre_keyspace::shard::Shard;
+
+use crate::engine::Engine;
+use crate::state::compressor::Estimate;
+
+/// The share of the strings' memory that a new dictionary must save.
+const GAIN_MIN: f64 = 0.1;
+/// The thread rests for so many times its last run, but at most for `REST_MAX_NS`.
+const REST_FACTOR: u64 = 9;
+const REST_MAX_NS: u64 = 60_000_000_000;
+/// The thread sleeps after it has worked for so long, so that commands get the shard.
+const STRETCH_NS: u64 = 500_000;
+/// The age at which an estimate is made again.
+const ESTIMATE_AGE_MS: i64 = 3_600_000;
+
+/// The server's shards, as a background thread visits them.
+struct Background {
+    engine: &'static Engine,
+    slept_at_ns: Cell<u64>,
+}
+
+impl Store for Background {
+    fn count(&self) -> ShardId {
+        self.engine.shards.ids().end
+    }
+
+    fn visit<R>(&self, id: ShardId, mut visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
+        let engine = self.engine;
+        let mut has_time = engine.host.ticks_ns() < self.slept_at_ns.get() + STRETCH_NS;
+        while !engine.is_stopping() && !engine.loading.is_on() {
+            if has_time && let Some(result) = engine.shards.try_lock_one(id, &mut visit) {
+                return Some(result);
+            }
+            engine.host.sleep(STRETCH_NS as f64 / 1e9);
+            self.slept_at_ns.set(engine.host.ticks_ns());
+            has_time = true;
+        }
+        None
+    }
+}
+
+/// Starts a round if one is due. Call it a few times a second.
+pub fn start_round(engine: &'static Engine) {
+    let compression = &engine.shards.compression;
+    if compression.is_round_due() {
+        start(engine, |store, seed| compression.run_round(store, GAIN_MIN, seed));
+    }
+}
+
+/// The last estimate, unless the data has changed much. Starts a new one if that is due.
+pub(crate) fn estimate(engine: &'static Engine, keys: usize, now_ms: i64) -> Option<Estimate> {
+    if keys == 0 {
+        return Some(Estimate { bytes: None, keys, at_ms: now_ms });
+    }
+
+    let known = engine.compressor.estimate.lock().filter(|it| it.keys.abs_diff(keys) <= keys / 4);
+    if known.is_none_or(|it| now_ms - it.at_ms > ESTIMATE_AGE_MS) {
+        start(engine, move |store, seed| {
+            let estimate =
+                Estimate { bytes: training::estimate_savings(store, seed), keys, at_ms: now_ms };
+            *engine.compressor.estimate.lock() = (!engine.loading.is_on()).then_some(estimate);
+        });
+    }
+    known
+}
+
+/// Runs `work` on the thread, with a random seed. Does nothing while the thread runs or rests.
+fn start(engine: &'static Engine, work: impl FnOnce(&Background, u64) + Send + 'static) {
+    let began_ns = engine.host.ticks_ns();
+    let rests_until_ns = &engine.compressor.rests_until_ns;
+    let until_ns = rests_until_ns.load(SeqCst);
+    let is_free = until_ns <= began_ns && !engine.loading.is_on();
+    if !is_free || rests_until_ns.compare_exchange(until_ns, u64::MAX, SeqCst, SeqCst).is_err() {
+        return;
+    }
+
+    let run = move || {
+        work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns);
+        let now_ns = engine.host.ticks_ns();
+        let rest_ns = REST_FACTOR * now_ns.saturating_sub(began_ns);
+        rests_until_ns.store(now_ns + rest_ns.min(REST_MAX_NS), SeqCst);
+    };
+    if let Err(error) = engine.host.spawn_blocking("compressor", Box::new(run)) {
+        engine.host.log(&format!("Cannot start the thread that trains dictionaries: {error}"));
+        rests_until_ns.store(began_ns + REST_MAX_NS, SeqCst);
+    }
+}

@@ -1,0 +1,44 @@
+//! The shards that a load fills, and the compression of their strings while it runs.
+
+use ochre_engine::engine::Engine;
+use ochre_keyspace::compression::training::Store;
+use ochre_keyspace::lock::ShardId;
+use ochre_keyspace::shard::Shard;
+
+use super::TempKeyspace;
+
+/// The share of the strings' memory that a new dictionary must save. It is lower than for a running
+/// server, so that loaded data is hardly larger than it was.
+const GAIN_MIN: f64 = 0.03;
+
+/// The live keyspace, or a temporary one.
+pub(crate) struct Destination<'a> {
+    pub(crate) engine: &'static Engine,
+    pub(crate) aside: Option<&'a TempKeyspace>,
+}
+
+impl Destination<'_> {
+    /// Runs `visit` on a locked shard.
+    pub(super) fn with_shard<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
+        match self.aside {
+            Some(aside) => visit(&mut aside.shard(id)),
+            None => self.engine.shards.visit(id, visit),
+        }
+    }
+
+    /// Trains a dictionary if that is due. Each loading thread calls it after a batch, and waits: the
+    /// data may fit only when it is compressed. `offset` is the position in the input.
+    pub(crate) fn keep_compressed(&self, offset: u64) {
+        self.engine.shards.compression.run_round(self, GAIN_MIN, offset);
+    }
+}
+
+impl Store for Destination<'_> {
+    fn count(&self) -> ShardId {
+        self.engine.shards.ids().end
+    }
+
+    fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
+        (!self.engine.is_stopping()).then(|| self.with_shard(id, visit))
+    }
+}
