@@ -58,11 +58,8 @@ impl Data<'_> {
     pub(crate) fn count_removal(&mut self, key: Key<'_>, entry_ref: EntryRef) {
         if self.env.clock.is_adaptive {
             let db = self.locked.db(self.db, key);
-            self.work.learner.remove(
-                &self.env.shards.model,
-                db.access(entry_ref),
-                db.key_bytes(entry_ref),
-            );
+            let entry = db.entry(entry_ref);
+            self.work.learner.remove(&self.env.shards.model, entry.access, db.quick_bytes(&entry));
         }
     }
 }

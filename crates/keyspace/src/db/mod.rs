@@ -687,6 +687,17 @@ impl Db {
         self.entry_bytes(&self.entry(slot))
     }
 
+    /// Like [`Db::entry_bytes`], but takes the elements of a long list as small instead of walking it.
+    pub fn quick_bytes(&self, entry: &Entry<'_>) -> usize {
+        const LONG: usize = 4096;
+        const ELEMENT_BYTES: usize = 64;
+
+        match self.stored(entry) {
+            Stored::Object(Value::List(list)) if list.len() > LONG => list.len() * ELEMENT_BYTES,
+            _ => self.entry_bytes(entry),
+        }
+    }
+
     /// Memory used by an entry, including its value and its table slot.
     pub fn entry_bytes(&self, entry: &Entry<'_>) -> usize {
         let value = match self.stored(entry) {

@@ -382,7 +382,7 @@ impl Evictor {
         let count = order.wanted().min(keys);
         for _ in 0..count {
             let Some((db, entry)) = population.draw(shard, &mut self.rng) else { break };
-            let size = || shard.db(db).entry_bytes(&entry) as f32 / self.mean_bytes;
+            let size = || shard.db(db).quick_bytes(&entry) as f32 / self.mean_bytes;
             let score = order.score(model, entry.access, entry.expiry, size);
             consider(&mut self.pool, score, db, &entry, keeps);
         }
