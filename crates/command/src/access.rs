@@ -1,11 +1,30 @@
-//! Tells eviction how commands use keys. [`Data`] calls this at each lookup, write and removal.
+//! Tells eviction and the miss-ratio curve how commands use keys.
 
+use ochre_keyspace::curve::{Found, Use};
 use ochre_keyspace::db::{Key, NewValue};
 use ochre_types::table::EntryRef;
 
 use crate::data::Data;
 
 impl Data<'_> {
+    /// Shows a read or a finished write to the curve, if that watches the key.
+    #[inline(always)]
+    pub(crate) fn observe(&mut self, key: Key<'_>, what: fn(Option<Found>) -> Use) {
+        if self.env.shards.curve.watches(key.hash) {
+            self.observe_watched(key, what);
+        }
+    }
+
+    #[cold]
+    fn observe_watched(&mut self, key: Key<'_>, what: fn(Option<Found>) -> Use) {
+        let now_ms = self.env.now.unix_ms;
+        let db = self.db_of(key);
+        let entry = db.find(key).map(|at| db.entry(at)).filter(|it| it.is_live(now_ms));
+        let found = entry.map(|it| Found { bytes: db.quick_bytes(&it), expiry: it.expiry });
+
+        self.work.observer.note(&self.env.shards.curve, self.db, key.hash, what(found), now_ms);
+    }
+
     /// The access clock of a key after a hit, under a policy that counts hits.
     #[inline(never)]
     pub(crate) fn count_hit(&mut self, key: Key<'_>, entry_ref: EntryRef) -> u32 {

@@ -13,6 +13,7 @@
 use ochre_base::clock::{Millis, Now};
 use ochre_base::compat::{Compat, Readers};
 use ochre_base::slot_set::SlotSet;
+use ochre_keyspace::curve::Use;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
 pub use ochre_keyspace::detach::type_of;
 use ochre_keyspace::entry::Kind;
@@ -240,6 +241,7 @@ impl<'a> Data<'a> {
             return None;
         };
         self.work.counts.hits += 1;
+        self.observe(key, Use::Read);
         if !self.env.no_touch {
             self.touch(key, entry_ref);
         }
@@ -250,6 +252,7 @@ impl<'a> Data<'a> {
     #[inline(never)]
     fn missed(&mut self, key: Key<'_>) {
         self.work.counts.misses += 1;
+        self.observe(key, Use::Read);
         self.announce(key, Class::KeyMiss, "keymiss");
     }
 
@@ -260,6 +263,7 @@ impl<'a> Data<'a> {
         let entry_ref = self.find(key);
         if entry_ref.is_some() {
             self.work.counts.hits += 1;
+            self.observe(key, Use::Read);
         } else {
             self.missed(key);
         }
@@ -411,7 +415,11 @@ impl<'a> Data<'a> {
 
     /// Like [`Data::delete`], but returns the heap bytes of the value: 0 if it was stored inline.
     pub fn delete_measured(&mut self, key: Key<'_>) -> Option<usize> {
-        let entry_ref = self.find(key)?;
+        let Some(entry_ref) = self.find(key) else {
+            // A larger cache may still have the key.
+            self.observe(key, Use::Write);
+            return None;
+        };
         self.count_removal(key, entry_ref);
         let old = self.locked.db_mut(self.db, key).remove(entry_ref);
         let bytes = old.as_ref().map_or(0, Value::heap_bytes);
@@ -461,6 +469,7 @@ impl<'a> Data<'a> {
     /// Notifies watching, blocked and tracking clients and event subscribers of a change.
     #[inline]
     pub fn notify(&mut self, key: Key<'_>, class: Class, event: &'static str) {
+        self.observe(key, Use::Write);
         if !self.env.interest.is_none() {
             self.publish(key, class, event);
         }

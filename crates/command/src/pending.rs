@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_base::rng::Rng;
+use ochre_keyspace::curve::Observer;
 use ochre_keyspace::evict::adaptive::Learner;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Reader;
@@ -150,6 +151,8 @@ pub struct PendingEffects {
     pub rng: Rng,
     /// The hits and removals that adaptive eviction has yet to learn from.
     pub(crate) learner: Learner,
+    /// The uses of keys that the miss-ratio curve has yet to see.
+    pub observer: Observer,
     /// All databases were flushed; the RDB file must be updated before the reply.
     pub flushed_all: bool,
     /// ID of the client that runs the commands; 0 for the server.
@@ -192,6 +195,7 @@ impl PendingEffects {
             deleted: Deleted::default(),
             rng: Rng::new(seed),
             learner: Learner::default(),
+            observer: Observer::default(),
             own_effects: None,
         }
     }

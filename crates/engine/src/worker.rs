@@ -378,6 +378,9 @@ impl Worker {
         stats.dirty += counts.dirty;
         stats.parallel_scripts += std::mem::take(&mut self.parallel_scripts);
         stats.exclusive_scripts += std::mem::take(&mut self.exclusive_scripts);
+        drop(stats);
+
+        self.work.observer.flush(&engine.shards.curve, counts.hits, counts.misses);
     }
 
     /// Counts the final `reply` of a blocking command in the error statistics if it is an error.

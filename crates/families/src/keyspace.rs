@@ -382,6 +382,7 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
         }
     }
 
+    ctx.data.env.shards.curve.reset();
     if reach == Flush::All {
         ctx.data.env.shards.compression.note_flush();
     }

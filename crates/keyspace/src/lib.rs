@@ -8,6 +8,7 @@
 pub mod admission;
 pub mod census;
 pub mod compression;
+pub mod curve;
 pub mod db;
 pub mod detach;
 pub mod entry;

@@ -26,6 +26,7 @@ use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
 use crate::census::Census;
 use crate::compression::Compression;
+use crate::curve::Curve;
 use crate::db::{Db, Key};
 use crate::evict::adaptive::Model;
 use crate::shard::{DbIndex, Shard};
@@ -183,6 +184,8 @@ pub struct Shards {
     pub(crate) private: Mutex<Vec<&'static Shards>>,
     /// The experience of the adaptive eviction policies.
     pub model: Model,
+    /// The hit ratios that other sizes would give.
+    pub curve: Curve,
     /// The dictionaries of compressed strings.
     pub compression: Compression,
 }
@@ -246,6 +249,7 @@ impl Shards {
             census,
             private: Mutex::default(),
             model: Model::default(),
+            curve: Curve::default(),
             compression: Compression::default(),
         }
     }

@@ -7,6 +7,7 @@ use ochre_base::memory::Working;
 use ochre_command::Key;
 use ochre_command::data::Class;
 use ochre_keyspace::admission::Refusal;
+use ochre_keyspace::curve::Cache;
 use ochre_keyspace::evict::{Order, Victim};
 
 use crate::engine::Engine;
@@ -43,11 +44,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
         return Ok(verdict_without_victim(limit));
     }
 
-    let order = Order {
-        policy: worker.runtime.policy,
-        samples: worker.runtime.settings.maxmemory_samples as usize,
-        clock: worker.access_clock(),
-    };
+    let order = order_of(worker);
     let start = engine.host.ticks_ns();
     let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
@@ -87,6 +84,42 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
 
     engine.stats(worker.index).evicted_keys += evicted;
     room
+}
+
+fn order_of(worker: &Worker) -> Order {
+    Order {
+        policy: worker.runtime.policy,
+        samples: worker.runtime.settings.maxmemory_samples as usize,
+        clock: worker.access_clock(),
+    }
+}
+
+/// Tells the miss-ratio curve about the cache. Call it once a second.
+pub fn tune_curve(engine: &Engine, worker: &Worker) {
+    let runtime = &worker.runtime;
+    // A replica cannot tell its primary's evictions from deletions.
+    if !runtime.evicts() || worker.follows || engine.loading.is_on() {
+        return engine.shards.curve.reset();
+    }
+
+    let counts = engine.shards.counts();
+    let expires = counts.dbs.iter().map(|db| db.expires).sum();
+    let keys =
+        if runtime.policy.is_volatile() { counts.keys().min(expires) } else { counts.keys() };
+
+    // Keys with and without a TTL are taken to have the same mean size.
+    let counted = ochre_base::memory::counted();
+    let data_bytes = counted.saturating_sub(engine.host.facts().startup_memory);
+    let evictable_bytes = data_bytes / counts.keys().max(1) * keys;
+
+    engine.shards.curve.tune(&Cache {
+        order: order_of(worker),
+        only_writes_touch: runtime.only_writes_touch,
+        maxmemory: runtime.maxmemory,
+        keys,
+        evictable_bytes,
+        fixed_bytes: counted - evictable_bytes,
+    });
 }
 
 /// Only the exact sum may refuse a write.

@@ -156,12 +156,13 @@ fn cluster(engine: &Engine, out: &mut Report) {
     }
 }
 
-/// Builds a report with INFO's default sections and `Health`. With `commands`, it also has
-/// `Commandstats`.
-fn report(engine: &'static Engine, now: Now, commands: bool) -> Report {
-    let sections = super::sections(engine)
-        .iter()
-        .filter(|it| it.shown != Shown::All || (commands && it.title == "Commandstats"));
+/// Builds a report with INFO's default sections and `Health`. With `is_scrape`, it also has
+/// `Commandstats` and `Cache`.
+fn report(engine: &'static Engine, now: Now, is_scrape: bool) -> Report {
+    let sections = super::sections(engine).iter().filter(|it| match it.title {
+        "Commandstats" | "Cache" => is_scrape,
+        _ => it.shown != Shown::All,
+    });
     build(engine, now, &Vec::from_iter(sections), || survey(engine, Reach::Within(0)).counts)
 }
 

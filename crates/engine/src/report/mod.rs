@@ -5,6 +5,7 @@
 //! ([`crate::actions::survey`]).
 
 mod activity;
+mod cache;
 mod durability;
 mod health;
 mod process;
@@ -102,6 +103,7 @@ const SECTIONS: &[Section] = &[
     Section::new("Cluster",      Shown::Default, KEYS,         activity::cluster),
     Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
     Section::new("Search",       Shown::Modules, 0,            process::search),
+    Section::new("Cache",        Shown::ByName,  KEYS,         cache::section),
     Section::new("Health",       Shown::ByName,  FACTS,        health::section),
 ];
 

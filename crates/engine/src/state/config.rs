@@ -128,6 +128,11 @@ impl RuntimeConfig {
         }
     }
 
+    /// Whether the server is a cache: it has a limit, and evicts keys there.
+    pub(crate) fn evicts(&self) -> bool {
+        self.maxmemory > 0 && self.policy != Policy::NoEviction
+    }
+
     /// The access clock of the eviction policy at this Unix time.
     #[inline]
     pub fn access_clock(&self, shards: &Shards, unix_ms: i64) -> AccessClock {

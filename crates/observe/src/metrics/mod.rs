@@ -153,6 +153,14 @@ impl Scrape {
         ];
         self.table(report, Table::LOOP, LOOPS, |index, _| labels([("loop", index)]));
 
+        const CURVE: &[Metric<Part>] = &[
+            metric(Part::HIT_RATIO, "ochre_predicted_hit_ratio"),
+            metric(Part::ADAPTIVE_HIT_RATIO, "ochre_predicted_adaptive_hit_ratio"),
+        ];
+        self.table(report, Table::CURVE, CURVE, |percent, _| {
+            labels([("maxmemory_percent", percent)])
+        });
+
         const WATCHED: &[Metric<Part>] = &[
             metric(Part::SLAVES, "redis_sentinel_master_slaves"),
             metric(Part::SENTINELS, "redis_sentinel_master_sentinels"),

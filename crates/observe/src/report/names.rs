@@ -36,6 +36,7 @@ names! {
     /// The prefix of a group of rows, such as `db` for `db0` and `db1`.
     Table {
         CMDSTAT = "cmdstat_",
+        CURVE = "curve_",
         DB = "db",
         ERRORSTAT = "errorstat_",
         IO_THREAD = "io_thread_",
@@ -52,6 +53,7 @@ names! {
 names! {
     /// The name of one value in a row, such as `keys` in `db0:keys=1,expires=0`.
     Part {
+        ADAPTIVE_HIT_RATIO = "adaptive_hit_ratio",
         ADDRESS = "address",
         API = "api",
         AVG_TTL = "avg_ttl",
@@ -63,11 +65,13 @@ names! {
         EXPIRES = "expires",
         FAILED_CALLS = "failed_calls",
         FILTERS = "filters",
+        HIT_RATIO = "hit_ratio",
         ID = "id",
         IP = "ip",
         KEYS = "keys",
         KEYS_WITH_VOLATILE_ITEMS = "keys_with_volatile_items",
         LAG = "lag",
+        MAXMEMORY = "maxmemory",
         NAME = "name",
         OFFSET = "offset",
         OPTIONS = "options",
@@ -167,6 +171,12 @@ names! {
         CLUSTER_SLOTS_OK = "cluster_slots_ok",
         CLUSTER_SLOTS_PFAIL = "cluster_slots_pfail",
         CLUSTER_STATE = "cluster_state",
+        COMPRESSED_BYTES = "compressed_bytes",
+        COMPRESSED_RAW_BYTES = "compressed_raw_bytes",
+        COMPRESSED_VALUES = "compressed_values",
+        COMPRESSION_DICTIONARIES = "compression_dictionaries",
+        COMPRESSION_STATUS = "compression_status",
+        COMPRESSION_WOULD_SAVE = "compression_would_save",
         CONFIG_FILE = "config_file",
         CONFIGURED_HZ = "configured_hz",
         CONNECTED_CLIENTS = "connected_clients",
@@ -180,6 +190,7 @@ names! {
         CURRENT_FORK_PERC = "current_fork_perc",
         CURRENT_SAVE_KEYS_PROCESSED = "current_save_keys_processed",
         CURRENT_SAVE_KEYS_TOTAL = "current_save_keys_total",
+        CURVE_STATUS = "curve_status",
         DATA_DIRECTORY_ERROR = "data_directory_error",
         DUMP_PAYLOAD_SANITIZATIONS = "dump_payload_sanitizations",
         EVENTLOOP_CYCLES = "eventloop_cycles",

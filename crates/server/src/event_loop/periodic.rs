@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
-use ochre_engine::maintenance::{compression, recording};
+use ochre_engine::maintenance::{compression, eviction, recording};
 use ochre_engine::state::snapshots::Work;
 use ochre_engine::worker::Worker;
 
@@ -28,6 +28,7 @@ impl EventLoop {
             if self.worker.index == 0 {
                 self.engine.measure(self.worker.now.mono_us);
                 recording::record(self.engine, self.worker.now);
+                eviction::tune_curve(self.engine, &self.worker);
                 let tls = &self.worker.runtime.settings.tls;
                 self.shared.listening.tls.reload_when_due(tls, now_ms);
                 self.ping_replicas();
