@@ -50,6 +50,7 @@ pub(crate) enum Mode {
     RestartGroup(String),
     Doctor,
     Prefixes,
+    Sizing,
     Slow,
     /// `--recover`, with the mass deletion to undo; `None` lists the deletions.
     Recover(Option<String>),
@@ -304,6 +305,7 @@ impl Options {
             "--restart-group" => Mode::RestartGroup(args.parsed()?),
             "--doctor" => Mode::Doctor,
             "--prefixes" => Mode::Prefixes,
+            "--sizing" => Mode::Sizing,
             "--slow" => Mode::Slow,
             "--recover" => {
                 let which = args.words.pop_front_if(|word| !word.starts_with(b"-"));

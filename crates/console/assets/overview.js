@@ -20,6 +20,7 @@ import {
   table,
   wide,
 } from './dom.js';
+import { sizing } from './sizing.js';
 import { S, say, t } from './state.js';
 import { chart, colour, label, lane, line, note, rate, readout, series } from './timeline.js';
 
@@ -260,6 +261,13 @@ export const overview = () => [
       heading('h2', t('Events')),
       region(events, 2),
     ),
-    h('section', {}, heading('h2', t('Databases')), region(keyspace, 5)),
+    h(
+      'section',
+      {},
+      heading('h2', t('Databases')),
+      region(keyspace, 5),
+      heading('h2', t('What memory would buy')),
+      region(sizing, 5),
+    ),
   ),
 ];

@@ -222,7 +222,15 @@ export const zh = {
   'Replica lag': '主从延迟',
   'Writes that the slowest replica has not confirmed. Replicas confirm once a second.':
     '最慢的从节点尚未确认的写入。从节点每秒确认一次。',
+  // sizing.js
+  'The curve needs a primary that evicts at maxmemory': '只有配置了 maxmemory 和淘汰策略的主节点才有曲线',
+  'Too little traffic for a prediction': '流量太少，暂时无法预测',
+  'Adaptive (dashed)': '自适应策略（虚线）',
+  '{0} (now)': '{0}（当前）',
+  'Strings of {0} are compressed to {1}.': '{0} 的字符串已压缩到 {1}。',
+  'value-compression would save about {0}.': '开启 value-compression 大约能省 {0}。',
   // overview.js
+  'What memory would buy': '内存与命中率',
   'See that minute': '查看该时段',
   'See what uses the memory': '查看内存分布',
   'Open access': '查看权限设置',

@@ -19,6 +19,7 @@ const FILES: &[(&str, &[u8])] = files![
     "state.js",
     "timeline.js",
     "overview.js",
+    "sizing.js",
     "keys.js",
     "scan.js",
     "tree.js",

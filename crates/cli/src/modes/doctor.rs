@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use ochre_resp::parse::Value;
 
 use super::keyspace::primaries;
+use super::sizing;
 use crate::connection::{Connection, is_refusal};
 use crate::options::Options;
 use crate::out::sanitize_line;
@@ -151,5 +152,21 @@ fn examine(target: &Target) -> Result<()> {
     }
 
     let needs_action = findings.iter().any(|finding| finding.text("severity") == "action");
-    if needs_action { Err(Reported.into()) } else { Ok(()) }
+    if needs_action {
+        return Err(Reported.into());
+    }
+    advise(target);
+    Ok(())
+}
+
+/// Prints what compression saves or would save. That is no finding, so a server that refuses or delays
+/// INFO gets no advice.
+fn advise(target: &Target) {
+    let mut target = target.clone();
+    target.read_timeout = Some(Duration::from_millis(500));
+    let Ok(info) = target.connect().and_then(|mut it| it.fields("INFO cache")) else { return };
+
+    for line in sizing::raw_size(&info).into_iter().chain(sizing::savings(&info)) {
+        say!("\nAdvice: {line}");
+    }
 }

@@ -16,6 +16,7 @@ mod pipe;
 mod recall;
 mod recover;
 mod restart_group;
+mod sizing;
 mod stat;
 mod switch_check;
 pub(crate) mod sync;
@@ -56,6 +57,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::RestartGroup(survivors) => restart_group::run(options, survivors),
         Mode::Doctor => doctor::run(options),
         Mode::Prefixes => tables::prefixes(options),
+        Mode::Sizing => sizing::run(options),
         Mode::Slow => tables::slow(options),
         Mode::Recover(which) => recover::run(options, which.as_deref()),
         Mode::TestHint(line) => {

@@ -109,6 +109,9 @@ fn version(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     let numbers = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     say!("  {family} {version}");
+    if info.contains_key("ochre_version") {
+        findings.notes.extend(super::sizing::raw_size(&connection.fields("INFO cache")?));
+    }
     let compat = match *family {
         "Valkey" => Some("valkey-9"),
         _ if numbers <= (7, 0) => Some("redis-7.0"),

@@ -26,7 +26,7 @@ const HOT_MAX: usize = 64;
 const COMMAND_MAX: usize = 70;
 
 /// Prints a table. All columns are aligned to the right but the last, which may be long.
-fn print<const COLUMNS: usize>(head: [&str; COLUMNS], rows: Vec<[String; COLUMNS]>) {
+pub(super) fn print<const COLUMNS: usize>(head: [&str; COLUMNS], rows: Vec<[String; COLUMNS]>) {
     let lines = Vec::from_iter(std::iter::once(head.map(String::from)).chain(rows));
     let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
     let widths: [usize; COLUMNS] = std::array::from_fn(width);

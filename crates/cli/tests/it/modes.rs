@@ -39,6 +39,29 @@ fn watching_modes_print_what_happens() {
 }
 
 #[test]
+fn the_advice_on_sizes_fails_no_check() {
+    let server = Server::ochre(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    cli(&server, "--sizing").ends(0, &["needs a primary with maxmemory", "too few strings"]);
+
+    client.line("CONFIG SET maxmemory 64mb maxmemory-policy allkeys-lru");
+    client.line("DEBUG POPULATE 5000 cart 500");
+    cli(&server, "--sizing").ends(0, &["too little traffic", "set: value-compression yes"]);
+
+    client.line("CONFIG SET value-compression yes");
+    ochre_testkit::raw::wait_until("the curve and the dictionary", || {
+        client.cmd(&["EVAL", "for n = 1, 5000 do redis.call('GET', 'cart:' .. n - 1) end", "0"]);
+        client.info("cache", "curve_status") == "ok"
+            && client.info("cache", "compressed_values") == "5000"
+    });
+    let raw_size = "Strings of 2.38M are compressed";
+    cli(&server, "--sizing").ends(0, &["100.0 %  maxmemory 16mb", "allkeys-adaptive", raw_size]);
+    cli(&server, "--doctor").ends(0, &[raw_size]);
+    let check = cli(&server, &format!("--switch-check 127.0.0.1:{}", server.port()));
+    assert!(check.output.contains(raw_size));
+}
+
+#[test]
 fn prefixes_slow_commands_and_hot_keys_are_tables() {
     let server = Server::ochre(&["--enable-debug-command", "yes"]);
     let mut client = server.client();
