@@ -54,7 +54,7 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
     ("NoCatchUp", Sentinel, &["linearizable"], 24),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 2336),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 5668),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
 
