@@ -12,6 +12,7 @@
 
 mod checks;
 mod client;
+mod compression;
 mod dice;
 mod faults;
 mod heavy_load;

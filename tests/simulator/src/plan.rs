@@ -158,6 +158,9 @@ impl Plan {
         // Simulated work uses no CPU, so the balancer would leave all connections on one loop.
         let policy = if seed % 7 < 4 { "shuffle" } else { "always-active" };
         directives.push(format!("io-threads-{policy} yes"));
+        if crate::compression::is_in(seed) {
+            directives.push(crate::compression::DIRECTIVES.to_owned());
+        }
         if seed % 11 < 3 && sync_replicas == 0 {
             directives.push("repl-backpressure-size 16kb\nsync-timeout 1000".to_owned());
         }

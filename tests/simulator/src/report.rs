@@ -10,7 +10,7 @@ use crate::journals;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// The rare paths that runs should reach, each with a text that a server logs on it.
+/// The rare paths that runs should reach, each with a text that is logged on it.
 pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a torn AOF is cut", "Truncating the AOF"),
     ("an AOF is rewritten after a failed fsync", "rewritten from memory. Writes"),
@@ -19,6 +19,7 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a shutdown is refused", "can't exit"),
     ("a shutdown comes during a load", "shutdown signal during loading"),
     ("a replica applies in parallel", "on several threads while it lags"),
+    ("strings are compressed", " compressed strings"),
     ("a partial synchronization", "accepted a Partial"),
     ("a load of the primary's snapshot is given up", "Discarding temporary DB"),
     ("the backlog is freed", "backlog freed"),
@@ -100,7 +101,7 @@ pub struct Report {
 impl Report {
     pub(crate) fn new(world: &World, plan: &Plan, verdict: &Verdict, detail: Detail) -> Self {
         let history = &*world.history();
-        let lines = || history.lives.iter().flat_map(|life| &life.log);
+        let lines = || history.lives.iter().flat_map(|life| &life.log).chain(&history.actions);
         let is_logged = |text: &str| lines().any(|line| line.text.contains(text));
         let paths = RARE_PATHS.iter().filter(|(_, text)| is_logged(text));
         let paths = paths.map(|(name, _)| name).chain(&verdict.reached);

@@ -153,6 +153,9 @@ impl Run {
 
     fn start_heavy_load(&'static self, dice: &mut Dice) -> Vec<JoinHandle> {
         let mut clients = Vec::new();
+        if crate::compression::is_in(self.plan.system.seed) {
+            clients.push(self.spawn(dice, crate::compression::switch));
+        }
         let Some(kubernetes) = self.plan.kubernetes else { return clients };
 
         if kubernetes.has_generator {
