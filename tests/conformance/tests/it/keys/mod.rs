@@ -1,6 +1,8 @@
 //! Keys of any type: generic commands, expiry, iteration, serialization, eviction and
 //! defragmentation.
 
+mod cache;
+mod compression;
 mod defrag;
 mod dump;
 mod eviction;

@@ -1,0 +1,231 @@
+//! `value-compression`: clients, files and replicas see the original strings.
+
+use ochre_testkit::generator::{self, Command, Connection, Generator, SHORT_TTL};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
+
+use crate::replication::replica::{await_link, follow, ochre};
+use crate::support::resident_peak;
+use crate::{PrintSeed, seed};
+
+const ON: [&str; 2] = ["--value-compression", "yes"];
+/// Two kinds of text that share no words.
+const CODE: &str = include_str!("../replication/replica.rs");
+const PROSE: &str = include_str!("../../../../../docs/zh-CN/switch.md");
+
+/// Writes `count` keys. Each has four pieces of `text`, of 500 bytes.
+fn fill(client: &mut Client, prefix: &str, text: &str, count: usize) {
+    let script = "local function piece() local at = math.random(#ARGV[2] - 500) return ARGV[2]:sub(at, at + 499) end \
+        for n = ARGV[3] + 0, ARGV[3] + 499 do \
+          redis.call('SET', ARGV[1] .. n, piece() .. piece() .. piece() .. piece()) \
+        end";
+    for first in (0..count).step_by(500) {
+        assert!(client.cmd(&["EVAL", script, "0", prefix, text, &first.to_string()]).is_null());
+    }
+}
+
+fn figure(client: &mut Client, field: &str) -> usize {
+    let section = if field.starts_with("compress") { "cache" } else { "memory" };
+    client.info(section, field).parse().unwrap()
+}
+
+/// A server with the 500 compressed keys `k0` to `k499`.
+fn compressed(options: &[&str]) -> (Server, Client) {
+    let server = ochre(options);
+    let mut client = server.client();
+    fill(&mut client, "k", CODE, 500);
+    client.line("CONFIG SET value-compression yes");
+    wait_until("all is compressed", || figure(&mut client, "compressed_values") == 500);
+    (server, client)
+}
+
+/// Two servers that get the same commands.
+struct Twins {
+    clients: [Client; 2],
+    compares: bool,
+}
+
+impl Connection for Twins {
+    fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
+        let [ours, theirs] = self.clients.each_mut().map(|it| it.pipeline(commands));
+        let text = String::from_utf8_lossy(&commands.concat().join(&b' ')).to_lowercase();
+        // The payloads of other types have times in them.
+        let is_payload = text.starts_with("dump") && ours[0].bytes().is_some_and(|it| it[0] != 0);
+        if self.compares && text != "time" && !is_payload {
+            let shown = |replies: &[Value]| Vec::from_iter(replies.iter().map(line::show));
+            assert!(ours == theirs, "{text}\n{:?}\n{:?}", shown(&ours), shown(&theirs));
+        }
+        ours
+    }
+}
+
+#[test]
+fn the_generator_gets_equal_replies_with_and_without_compression() {
+    /// Stores most strings whole and long enough, and returns all. A limiter's string is a time.
+    const STORE_WHOLE: &str = "local all = {} for db = 0, 1 do redis.call('SELECT', db) \
+        for _, key in ipairs(redis.call('KEYS', '{*')) do \
+          if redis.call('TYPE', key).ok == 'string' then \
+            local value = redis.call('GET', key) \
+            if value == '1234' and redis.sha1hex(key) > '4' then value = value .. '.' .. ('0'):rep(200) end \
+            redis.call('SET', key, value, 'KEEPTTL') \
+            if #value == 19 and value:sub(-6) == '000000' then value = '7' redis.call('SET', key, value) end \
+            table.insert(all, db .. key .. redis.sha1hex(value)) \
+          end \
+        end end table.sort(all) return all";
+
+    let seed = PrintSeed(seed());
+    let (_server, client) = compressed(&["--hash-seed", "1"]);
+    let plain = ochre(&["--hash-seed", "1"]);
+    let mut twins = Twins { clients: [client, plain.client()], compares: false };
+
+    let mut rows = generator::rows(&mut twins);
+    rows.retain(|row| {
+        let is_on_strings = matches!(&*row.group, "string" | "bitmap" | "hyperloglog" | "generic");
+        let varies = row.flags.contains("nondeterministic")
+            || row.name.contains("expiretime")
+            || row.name.contains("throttle");
+        // A list stands for the types that must refuse a string.
+        (is_on_strings || row.group == "list") && !varies && !generator::is_global(row)
+    });
+    let mut generator = Generator::new(&rows, seed.0);
+    let store_whole = |twins: &mut Twins| {
+        time::sleep(SHORT_TTL);
+        twins.pipeline(&[vec!["EVAL".into(), STORE_WHOLE.into(), "0".into()]]);
+    };
+
+    while generator.prepare(1000, &mut twins) {
+        twins.compares = true;
+        store_whole(&mut twins);
+        generator.run_cases(&mut twins);
+        store_whole(&mut twins);
+        twins.compares = false;
+    }
+    assert!(figure(&mut twins.clients[0], "compressed_values") > 1000);
+}
+
+/// The resident bytes of the program's files. A container can drop them, and a debug build has more.
+fn resident_code(server: &Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
+    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
+}
+
+/// The data has 120 MB, and its kind changes in the middle of each file.
+#[test]
+fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
+    const KEYS: usize = 30_000;
+    /// `maxmemory`, a fifth of it, and 20 MB.
+    const CONTAINER: u64 = (20 + 4 + 20) << 20;
+
+    let dir = TempDir::new("compressed");
+    let source = dir.server(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    let client = &mut source.client();
+    fill(client, "code:", CODE, KEYS);
+    client.line("SELECT 1");
+    fill(client, "prose:", PROSE, KEYS);
+    client.line("SAVE");
+    let digest = client.line("DEBUG DIGEST");
+    let container = CONTAINER + resident_code(&source);
+    let limit = format!("--rss={container}");
+    drop(source);
+
+    let start = |dir: &TempDir, option, value| {
+        let cache = ["--maxmemory", "20mb", "--maxmemory-policy", "allkeys-lru", option, value];
+        dir.run_behind(&["prlimit", &limit], &Program::Ochre, &[&ON[..], &cache].concat())
+    };
+    let check = |name: &str, server: &Server| {
+        assert_eq!(server.client().line("DEBUG DIGEST"), digest, "{name}");
+        let peak = resident_peak(server);
+        println!(
+            "{name}: at most {} MB resident for {} bytes",
+            peak >> 20,
+            figure(&mut server.client(), "used_memory")
+        );
+        assert!(peak < container, "{peak} of {container}");
+    };
+
+    check("AOF", &start(&dir, "--appendonly", "yes"));
+    let primary = start(&dir, "--repl-diskless-sync-delay", "0");
+    check("snapshot", &primary);
+
+    let replica_dir = TempDir::new("compressed-replica");
+    let replica = start(&replica_dir, "--repl-diskless-load", "swapdb");
+    follow(&mut replica.client(), &primary);
+    await_link(&mut replica.client());
+    check("replica", &replica);
+    check("primary", &primary);
+}
+
+#[test]
+fn redis_gets_the_original_strings_and_info_has_their_size() {
+    let (server, mut client) = compressed(&[]);
+    client.line("CONFIG SET value-compression no");
+    assert_eq!(figure(&mut client, "compressed_raw_bytes"), 500 * 2000);
+
+    let redis = Server::start(&Program::Redis7, &["--enable-debug-command", "yes"]);
+    let theirs = &mut redis.client();
+    theirs.cmd(&[b"RESTORE", &b"k1"[..], b"0", client.line("DUMP k1").bytes().unwrap()]);
+    assert_eq!(theirs.line("GET k1"), client.line("GET k1"));
+
+    follow(theirs, &server);
+    await_link(theirs);
+    assert_eq!(theirs.line("DEBUG DIGEST"), client.line("DEBUG DIGEST"));
+}
+
+#[test]
+fn flushall_drops_the_dictionary_and_a_snapshot_keeps_its_own() {
+    let (server, mut client) = compressed(&["--save", "", "--rdb-key-save-delay", "1000000"]);
+    let digest = client.line("DEBUG DIGEST");
+    client.line("BGSAVE");
+    client.line("CONFIG SET value-compression no");
+    fill(&mut client, "k", PROSE, 500);
+    assert_eq!(figure(&mut client, "compressed_values"), 0);
+
+    client.line("CONFIG SET value-compression yes rdb-key-save-delay 0");
+    wait_until("the save", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+    client.line("DEBUG RELOAD NOSAVE");
+    assert_eq!(client.line("DEBUG DIGEST"), digest, "{}", server.log());
+
+    wait_until("a dictionary", || figure(&mut client, "compressed_values") > 0);
+    client.line("FLUSHALL");
+    wait_until("no dictionary", || figure(&mut client, "compression_dictionaries") == 0);
+}
+
+#[test]
+fn the_original_length_counts_against_the_budget_of_a_command() {
+    let (_server, mut client) = compressed(&["--command-memory-limit", "4mb"]);
+    for command in ["MGET", "BITOP OR result"] {
+        let reply = client.line(&format!("{command}{}", " k1".repeat(5000)));
+        assert!(line::show(&reply).contains("not enough memory"), "{command}");
+    }
+}
+
+#[test]
+fn only_a_change_in_place_leaves_a_string_raw() {
+    let (_server, mut client) = compressed(&[]);
+    let hash = format!("HSET hash field {}", "v".repeat(2000));
+    for line in ["GET k1", "EXPIRE k1 900", "RENAME k1 other", "MOVE k2 1", "LPUSH k3 a", &hash] {
+        client.line(line);
+        assert_eq!(figure(&mut client, "compressed_values"), 500, "{line}");
+    }
+    assert_eq!(client.shown("OBJECT ENCODING k4"), client.shown("ECHO raw"));
+
+    client.pipeline(&["APPEND k4 a", "SETRANGE k5 0 a", "SETBIT k6 0 1"].map(line::words));
+    assert_eq!(figure(&mut client, "compressed_values"), 497);
+}
+
+#[test]
+fn the_estimate_agrees_with_the_real_savings() {
+    let server = ochre(&[]);
+    let client = &mut server.client();
+    fill(client, "k", CODE, 4000);
+    client.line("DEBUG POPULATE 4000");
+    wait_until("the estimate", || client.info("cache", "compression_status") == "estimated");
+    let estimate = figure(client, "compression_would_save");
+
+    let before = figure(client, "used_memory");
+    client.line("CONFIG SET value-compression yes");
+    wait_until("all is compressed", || figure(client, "compressed_values") == 4000);
+    let saved = before - figure(client, "used_memory");
+    assert!(saved.abs_diff(estimate) < saved / 6, "{saved}, not {estimate}");
+}
