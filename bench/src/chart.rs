@@ -134,7 +134,13 @@ fn stroke(line: usize) -> String {
 
 /// The round values from 1 upwards in the range of a logarithmic axis.
 fn ticks((low, high): (f64, f64)) -> impl Iterator<Item = f64> {
-    let steps: &[f64] = if high > 100.0 * low { &[1.0] } else { &[1.0, 2.0, 5.0] };
+    let steps: &[f64] = if high > 100.0 * low {
+        &[1.0]
+    } else if high > 5.0 * low {
+        &[1.0, 2.0, 5.0]
+    } else {
+        &[1.0, 1.5, 2.0, 3.0, 5.0, 7.0]
+    };
     let all = (0..9).flat_map(move |power| steps.iter().map(move |step| step * 10f64.powi(power)));
     all.filter(move |value| (low..=high).contains(value))
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [cache] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -16,6 +16,7 @@
 //! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);
 //! * `expiry`: a million keys that are due in the same second ([`expiry`]);
 //! * `eviction`: hit ratios with room for half of the keys ([`eviction`]);
+//! * `cache`: misses against resident memory on real traces, and compression of real values ([`cache`]);
 //! * `persistence`: saves, loads, a full sync, and the cost of the AOF ([`persistence`]);
 //! * `failover`: write downtime when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
+mod cache;
 mod chart;
 mod cluster;
 mod collections;
@@ -92,6 +94,7 @@ fn main() -> Result<()> {
             options::Part::Growth => growth::run(&options)?,
             options::Part::Expiry => expiry::run(&options)?,
             options::Part::Eviction => eviction::run(&options)?,
+            options::Part::Cache => cache::run(&options)?,
             options::Part::Persistence => persistence::run(&options)?,
             options::Part::Failover => failover::run(&options)?,
             options::Part::Replication => replication::run(&options)?,

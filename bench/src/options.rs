@@ -23,6 +23,7 @@ pub(crate) enum Part {
     Growth,
     Expiry,
     Eviction,
+    Cache,
     Persistence,
     Failover,
     Replication,
@@ -36,7 +37,7 @@ pub(crate) enum Part {
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 20] = [
+const PARTS: [(&str, Part); 21] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -47,6 +48,7 @@ const PARTS: [(&str, Part); 20] = [
     ("growth", Part::Growth),
     ("expiry", Part::Expiry),
     ("eviction", Part::Eviction),
+    ("cache", Part::Cache),
     ("persistence", Part::Persistence),
     ("failover", Part::Failover),
     ("replication", Part::Replication),
