@@ -33,6 +33,10 @@ impl Store for Background {
         self.engine.shards.ids().end
     }
 
+    fn has_room(&self, bytes: usize) -> bool {
+        self.engine.host.has_room(bytes)
+    }
+
     fn visit<R>(&self, id: ShardId, mut visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
         let engine = self.engine;
         let mut has_time = engine.host.ticks_ns() < self.slept_at_ns.get() + STRETCH_NS;

@@ -10,11 +10,15 @@ use std::cell::RefCell;
 use ochre_base::memory;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
+use super::training::Store;
+
 const LEVEL: i32 = 1;
 /// The largest dictionary, in bytes.
 const DICTIONARY_BYTES: usize = 128 << 10;
 /// A sample below this size serves as the dictionary itself.
 const TRAINING_BYTES_MIN: usize = 32 << 10;
+/// The memory that zstd's trainer needs, with some to spare.
+const TRAINER_BYTES: usize = 20 << 20;
 
 thread_local! {
     static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::default();
@@ -25,7 +29,7 @@ thread_local! {
 pub struct Dictionary {
     /// The number that values store. No other live dictionary of the server has it.
     pub(crate) id: u8,
-    /// The server's [`super::Compression`] has this version while new values use this dictionary.
+    /// A number that is higher for each later dictionary.
     pub(crate) version: u64,
     encoder: CDict<'static>,
     decoder: DDict<'static>,
@@ -39,16 +43,18 @@ impl std::fmt::Debug for Dictionary {
 
 impl Dictionary {
     /// Trains on values that lie one after another in `bytes`. `None` if zstd has no memory.
-    pub(super) fn train(bytes: &[u8], lengths: &[usize]) -> Option<Self> {
+    /// If the process lacks room for the trainer, the first values serve as a weaker dictionary.
+    pub(super) fn train(bytes: &[u8], lengths: &[usize], store: &impl Store) -> Option<Self> {
         let mut content = Vec::with_capacity((bytes.len() / 8).min(DICTIONARY_BYTES));
         if bytes.len() >= TRAINING_BYTES_MIN
+            && store.has_room(TRAINER_BYTES)
             && zstd_safe::train_from_buffer(&mut content, bytes, lengths).is_ok_and(|len| len > 8)
         {
             // This is zstd's own ID (RFC 8878, section 5). Frames leave out an ID of 0.
             content[4..8].fill(0);
         } else {
             // The zeros keep a client's bytes from being read as the header of a dictionary.
-            content = [&[0; 8], &bytes[..bytes.len().min(TRAINING_BYTES_MIN)]].concat();
+            content = [&[0; 8], &bytes[..bytes.len().min(DICTIONARY_BYTES)]].concat();
         }
 
         let encoder = CDict::try_create(&content, LEVEL)?;

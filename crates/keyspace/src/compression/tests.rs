@@ -1,3 +1,5 @@
+//! Compressed strings against a model, and the lives of dictionaries.
+
 use std::collections::BTreeMap;
 
 use ochre_base::rng::Rng;
@@ -16,6 +18,10 @@ struct Visited<'a>(&'a Shards, &'a dyn Fn());
 impl Store for Visited<'_> {
     fn count(&self) -> ShardId {
         self.0.ids().end
+    }
+
+    fn has_room(&self, _: usize) -> bool {
+        true
     }
 
     fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {

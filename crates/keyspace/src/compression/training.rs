@@ -40,6 +40,9 @@ pub trait Store {
     /// Number of shards.
     fn count(&self) -> ShardId;
 
+    /// Whether the process can allocate so many more bytes.
+    fn has_room(&self, bytes: usize) -> bool;
+
     /// Runs `visit` under a shard's lock. `None` ends the round.
     fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R>;
 }
@@ -140,7 +143,7 @@ impl Compression {
             return Some(());
         }
 
-        let dictionary = Dictionary::train(&sample.training, &sample.lengths)?;
+        let dictionary = Dictionary::train(&sample.training, &sample.lengths, store)?;
         let new = sample.test(&dictionary).0;
         let old = self.current().map_or(new, |current| sample.test(&current).0);
         let is_better =
@@ -187,7 +190,7 @@ impl Compression {
 pub fn estimate_savings(store: &impl Store, seed: u64) -> Option<usize> {
     let _working = Working::begin();
     let sample = Sample::take(store, seed).filter(|it| it.tests.len() >= TESTED_MIN)?;
-    let dictionary = Dictionary::train(&sample.training, &sample.lengths)?;
+    let dictionary = Dictionary::train(&sample.training, &sample.lengths, store)?;
 
     let saved = sample.test(&dictionary).1 as f64 / sample.tests.len() as f64 * sample.population;
     Some((saved as usize).saturating_sub(dictionary.heap_bytes()))

@@ -150,7 +150,7 @@ impl Records {
         }
         self.copies.take(with_writers, current, |run| {
             if self.is_wanted() {
-                write(self.encode(run, &mut parts.whole));
+                self.encode(run, &mut parts.whole, &mut write);
             }
         });
     }
@@ -215,11 +215,19 @@ impl Records {
         meta
     }
 
-    fn encode(&self, run: &Run, encoder: &mut KeysEncoder) -> Encoded {
+    fn encode(&self, run: &Run, encoder: &mut KeysEncoder, write: &mut impl FnMut(Encoded)) {
+        /// Compressed strings can make the records of a run a thousand times larger than the run.
+        const PIECE_BYTES: usize = 256 << 10;
+
         let mut bytes = Vec::with_capacity(run.len());
-        let mut keys = run.shared.len();
+        let mut keys = 0;
         let mut buffer = TextBuffer::default();
         run.for_each(|copy| {
+            if bytes.len() >= PIECE_BYTES {
+                write(Encoded { db: run.db, bytes: std::mem::take(&mut bytes), keys });
+                keys = 0;
+            }
+
             let meta = self.meta(copy.expiry, copy.access);
             let value = value_ref(&self.dictionaries.stored(&copy), &mut buffer);
             self.encode_one(encoder, &mut bytes, copy.key, value, &meta);
@@ -228,7 +236,7 @@ impl Records {
         for SharedValue { key, meta, value } in &run.shared {
             self.encode_one(encoder, &mut bytes, key, ValueRef::from(value), meta);
         }
-        Encoded { db: run.db, bytes, keys: keys as u64 }
+        write(Encoded { db: run.db, bytes, keys: keys + run.shared.len() as u64 });
     }
 }
 

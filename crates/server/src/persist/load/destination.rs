@@ -1,5 +1,6 @@
 //! The shards that a load fills, and the compression of their strings while it runs.
 
+use ochre_base::pool;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::lock::ShardId;
@@ -10,6 +11,8 @@ use super::TempKeyspace;
 /// The share of the strings' memory that a new dictionary must save. It is lower than for a running
 /// server, so that loaded data is hardly larger than it was.
 const GAIN_MIN: f64 = 0.03;
+/// About the bytes that a batch allocates and frees again. A step of a round has far fewer.
+const CHURN_BYTES: usize = 256 << 10;
 
 /// The live keyspace, or a temporary one.
 pub(crate) struct Destination<'a> {
@@ -29,6 +32,9 @@ impl Destination<'_> {
     /// Trains a dictionary if that is due. Each loading thread calls it after a batch, and waits: the
     /// data may fit only when it is compressed. `offset` is the position in the input.
     pub(crate) fn keep_compressed(&self, offset: u64) {
+        if self.engine.shards.compression.is_on() {
+            pool::note_allocation(CHURN_BYTES);
+        }
         self.engine.shards.compression.run_round(self, GAIN_MIN, offset);
     }
 }
@@ -38,7 +44,14 @@ impl Store for Destination<'_> {
         self.engine.shards.ids().end
     }
 
+    fn has_room(&self, bytes: usize) -> bool {
+        // The trainer cannot reuse the free pages of this allocator, and a load leaves many.
+        crate::process::allocator::purge();
+        self.engine.host.has_room(bytes)
+    }
+
     fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
+        pool::note_allocation(CHURN_BYTES / 64);
         (!self.engine.is_stopping()).then(|| self.with_shard(id, visit))
     }
 }

@@ -1,7 +1,7 @@
 //! A bounded work queue with one producer and several workers.
 //!
 //! The calling thread is the producer. Workers start on demand, and the caller processes a
-//! single-batch file itself. The queue holds at most [`QUEUE_BYTES`], or one oversized batch.
+//! single-batch file itself. The queue holds at most [`QUEUE_BYTES`] for each worker, or one oversized batch.
 //! Memory is therefore bounded by the queue, one batch per worker, and the largest value.
 //!
 //! The first failure on either side stops everything: queued batches are dropped, and the producer
@@ -14,8 +14,8 @@ use ochre_os::thread::{self, Scope};
 
 use super::error::RdbError;
 
-/// Maximum bytes queued for the workers.
-const QUEUE_BYTES: usize = 8 << 20;
+/// Maximum bytes queued for each worker.
+const QUEUE_BYTES: usize = 512 << 10;
 
 /// A unit of work for a worker.
 pub(super) trait Load: Send {
@@ -39,10 +39,11 @@ struct State<B> {
 struct Queue<B> {
     state: Mutex<State<B>>,
     changed: Condvar,
+    bytes_max: usize,
 }
 
 impl<B: Load> Queue<B> {
-    fn new() -> Self {
+    fn new(bytes_max: usize) -> Self {
         let state = State {
             waiting: VecDeque::new(),
             bytes: 0,
@@ -50,7 +51,7 @@ impl<B: Load> Queue<B> {
             has_failed: false,
             failure: None,
         };
-        Self { state: Mutex::new(state), changed: Condvar::default() }
+        Self { state: Mutex::new(state), changed: Condvar::default(), bytes_max }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<B>> {
@@ -62,14 +63,14 @@ impl<B: Load> Queue<B> {
         let bytes = batch.bytes();
         let mut state = self.lock();
         // An empty queue takes a batch of any size, or an oversized one would wait forever.
-        while !state.has_failed && state.bytes > 0 && state.bytes + bytes > QUEUE_BYTES {
+        while !state.has_failed && state.bytes > 0 && state.bytes + bytes > self.bytes_max {
             self.changed.wait(&mut state);
         }
         if let Some(failure) = state.failure.take() {
             return Err(failure);
         }
         state.bytes += bytes;
-        debug_assert!(state.bytes <= QUEUE_BYTES.max(bytes));
+        debug_assert!(state.bytes <= self.bytes_max.max(bytes));
         state.waiting.push_back(batch);
         drop(state);
         self.changed.notify_all();
@@ -170,7 +171,7 @@ where
     B: Load,
     F: Fn(B) -> Result<(), RdbError> + Sync,
 {
-    let queue = Queue::new();
+    let queue = Queue::new(workers * QUEUE_BYTES);
     let result = thread::scope(|scope| {
         let feeder = Feeder { scope, queue: &queue, take: &take, most: workers.max(1), started: 0 };
         let result = feed(feeder);
