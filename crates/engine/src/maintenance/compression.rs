@@ -56,7 +56,9 @@ impl Store for Background {
 pub fn start_round(engine: &'static Engine) {
     let compression = &engine.shards.compression;
     if compression.is_round_due() {
-        start(engine, |store, seed| compression.run_round(store, GAIN_MIN, seed));
+        // Without a dictionary, new strings take their full size.
+        let is_urgent = !compression.has_dictionary();
+        start(engine, is_urgent, |store, seed| compression.run_round(store, GAIN_MIN, seed));
     }
 }
 
@@ -68,7 +70,7 @@ pub(crate) fn estimate(engine: &'static Engine, keys: usize, now_ms: i64) -> Opt
 
     let known = engine.compressor.estimate.lock().filter(|it| it.keys.abs_diff(keys) <= keys / 4);
     if known.is_none_or(|it| now_ms - it.at_ms > ESTIMATE_AGE_MS) {
-        start(engine, move |store, seed| {
+        start(engine, false, move |store, seed| {
             let estimate =
                 Estimate { bytes: training::estimate_savings(store, seed), keys, at_ms: now_ms };
             *engine.compressor.estimate.lock() = (!engine.loading.is_on()).then_some(estimate);
@@ -77,12 +79,18 @@ pub(crate) fn estimate(engine: &'static Engine, keys: usize, now_ms: i64) -> Opt
     known
 }
 
-/// Runs `work` on the thread, with a random seed. Does nothing while the thread runs or rests.
-fn start(engine: &'static Engine, work: impl FnOnce(&Background, u64) + Send + 'static) {
+/// Runs `work` on the thread, with a random seed. Does nothing while the thread runs. Only urgent work
+/// cuts its rest short.
+fn start(
+    engine: &'static Engine,
+    is_urgent: bool,
+    work: impl FnOnce(&Background, u64) + Send + 'static,
+) {
     let began_ns = engine.host.ticks_ns();
     let rests_until_ns = &engine.compressor.rests_until_ns;
     let until_ns = rests_until_ns.load(SeqCst);
-    let is_free = until_ns <= began_ns && !engine.loading.is_on();
+    let has_rested = until_ns <= began_ns || (is_urgent && until_ns != u64::MAX);
+    let is_free = has_rested && !engine.loading.is_on();
     if !is_free || rests_until_ns.compare_exchange(until_ns, u64::MAX, SeqCst, SeqCst).is_err() {
         return;
     }

@@ -72,8 +72,10 @@ impl Sizes {
 #[derive(Debug, Default)]
 pub struct Compression {
     is_on: AtomicBool,
-    /// Changes with the current dictionary, under the registry's lock.
+    /// Rises with each new dictionary, switch and flush, under the registry's lock.
     version: AtomicU64,
+    /// The version of the current dictionary; 0 without one.
+    current_version: AtomicU64,
     registry: CachePadded<Mutex<Registry>>,
     /// Held during a round of training. It comes before the shards.
     round: Mutex<()>,
@@ -117,7 +119,7 @@ impl Compression {
 
     fn start_anew(&self, is_flush: bool) {
         let mut registry = self.registry.lock();
-        registry.current = None;
+        self.set_current(&mut registry, None);
         registry.schedule = Schedule::at_once();
 
         let old = self.version.fetch_add(1, Relaxed);
@@ -136,8 +138,18 @@ impl Compression {
         dictionary.version = self.version.fetch_add(1, Relaxed) + 1;
         let dictionary = Arc::new(dictionary);
         registry.by_id[id] = Arc::downgrade(&dictionary);
-        registry.current = Some(dictionary);
-        registry.schedule.needs_pass = true;
+        self.set_current(&mut registry, Some(dictionary));
+    }
+
+    fn set_current(&self, registry: &mut Registry, dictionary: Option<Arc<Dictionary>>) {
+        self.current_version.store(dictionary.as_ref().map_or(0, |it| it.version), Relaxed);
+        registry.schedule.needs_pass = dictionary.is_some();
+        registry.current = dictionary;
+    }
+
+    /// Whether there is a dictionary for new strings.
+    pub fn has_dictionary(&self) -> bool {
+        self.current_version.load(Relaxed) != 0
     }
 
     fn current(&self) -> Option<Arc<Dictionary>> {
@@ -185,7 +197,7 @@ impl Compression {
 
     fn compress(&self, db: &mut Db, text: &[u8]) -> Option<Vec<u8>> {
         // Usually the database holds the dictionary already, and writers share no lock.
-        if let Some(dictionary) = db.dictionaries.with_version(self.version.load(Relaxed)) {
+        if let Some(dictionary) = db.dictionaries.with_version(self.current_version.load(Relaxed)) {
             return dictionary.compress(text);
         }
 

@@ -65,7 +65,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn at_once() -> Self {
-        Self { needs_training: true, is_forced: true, ..Self::default() }
+        Self { needs_training: true, ..Self::default() }
     }
 
     pub(super) fn note_writes(&mut self, writes: Sizes) {
@@ -90,7 +90,7 @@ impl Compression {
 
     /// Lets the next round replace the dictionary in any case. For tests.
     pub fn force_round(&self) {
-        self.registry.lock().schedule = Schedule::at_once();
+        self.registry.lock().schedule = Schedule { is_forced: true, ..Schedule::at_once() };
     }
 
     /// Waits for a running round, and runs one if it is due. A new dictionary must save the share
@@ -120,11 +120,16 @@ impl Compression {
             return None;
         }
 
-        // Values that have escaped earlier passes hold all IDs. Another pass moves them to one dictionary.
-        if registry.free_id().is_none() {
+        // After a pause, a new dictionary must beat the one that the values still have.
+        if registry.current.is_none() && self.is_on() {
+            let live = registry.by_id.iter().filter_map(|it| it.upgrade());
             let newest =
-                registry.by_id.iter().filter_map(|it| it.upgrade()).max_by_key(|it| it.version);
-            registry.current = newest.filter(|it| it.version > registry.flushed_in);
+                live.max_by_key(|it| it.version).filter(|it| it.version > registry.flushed_in);
+            self.set_current(registry, newest);
+        }
+
+        // Values that have escaped earlier passes may hold the IDs. Another pass frees those.
+        if registry.free_id().is_none() {
             registry.schedule.needs_pass = true;
             return None;
         }
