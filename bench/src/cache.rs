@@ -27,7 +27,7 @@ const MB: f64 = (1 << 20) as f64;
 const TRACE_NOTES: &str = "One run each: GET, and SET after a miss, on the trace's own clock. A cell has the \
     misses of the last two thirds, the resident memory, and the CPU time. The last column has the misses that \
     Ochre under LRU predicts at the end of its run at the middle size, for the adaptive policy and for LRU. A \
-    prediction weighs recent traffic most. Twitter has 5 million requests, and the others one million.\n";
+    prediction weighs recent traffic most, and adds up to 3 MB to that run. Twitter has 5 million requests, and the others one million.\n";
 const VALUE_NOTES: &str = "One run each. 200,000 keys have documents of 0.5 to 2 KB from GitHub's API. The source \
     has only about 2,000, so they repeat. The dictionary may therefore have seen them, which flatters it. The \
     column Unseen has the ratio for a quarter of the documents, with a dictionary of the others.\n";
@@ -70,15 +70,19 @@ fn compare_traces(options: &Options, redis: &Program, data: &Path) -> Result<()>
             for (at, program) in programs.into_iter().enumerate() {
                 let policy = if at == 0 { "allkeys-adaptive" } else { "allkeys-lru" };
                 let (server, clock) = start(program, size, policy, data)?;
+                let predicts = (at, size) == (1, middle);
+                if predicts {
+                    server.client().line("INFO cache");
+                }
                 let misses = replay(&mut server.client(), &clock, numbers.as_chunks().0)?;
 
                 let resident = rss_bytes(server.pid())? as f64 / MB;
                 let seconds = cpu_ns(server.pid())? as f64 / 1e9;
                 row.push(format!("{misses:.2} %, {resident:.0} MB, {seconds:.1} s"));
                 lines[at].push((resident, misses));
-                if (at, size) == (1, middle) {
-                    predicted =
-                        [50, 100, 200].map(|percent| prediction(&mut server.client(), percent));
+                if predicts {
+                    predicted = [50, 100, 200]
+                        .map(|percent| prediction(&mut server.client(), percent, misses));
                 }
             }
         }
@@ -145,13 +149,19 @@ fn replay(client: &mut Client, clock: &File, requests: &[[u32; 3]]) -> Result<f6
     Ok(100.0 * misses as f64 / counted as f64)
 }
 
-fn prediction(client: &mut Client, percent: u32) -> String {
+/// The predicted misses under both policies, as differences from the measured `misses`. Unlike the
+/// replay, the server also counts a key's further misses within one batch.
+fn prediction(client: &mut Client, percent: u32, misses: f64) -> String {
     if client.info("cache", "curve_status") != "ok" {
         return "too short a run".to_owned();
     }
-    let row = client.info("cache", &format!("curve_{percent}"));
-    let ratios = row.rsplit(',').filter_map(|it| it.split_once("ratio=")?.1.parse::<f64>().ok());
-    Vec::from_iter(ratios.map(|ratio| format!("{:.2} %", 100.0 - 100.0 * ratio))).join(", ")
+    let [now, then] = [100, percent].map(|percent| {
+        let row = client.info("cache", &format!("curve_{percent}"));
+        Vec::from_iter(
+            row.split(',').filter_map(|it| it.split_once("ratio=")?.1.parse::<f64>().ok()),
+        )
+    });
+    [then[1], then[0]].map(|hits| format!("{:.2} %", misses + 100.0 * (now[0] - hits))).join(", ")
 }
 
 fn compare_values(options: &Options, redis: &Program, data: &Path) -> Result<()> {

@@ -322,6 +322,13 @@ impl Engine {
         self.log.set_unlinks(new.settings.compat == Compat::Valkey9);
         self.log.set_limit(usize::try_from(new.settings.backlog_bytes).unwrap_or(usize::MAX));
         new.configure(&self.shards);
+
+        let cache = |it: &RuntimeConfig| (it.maxmemory, it.policy, it.settings.value_compression);
+        if cache(&new) != cache(&runtime) {
+            self.shards.curve.reset();
+            *self.compressor.estimate.lock() = None;
+        }
+
         let events = new.settings.notify_events.0;
         let prefixes = self.interest.load(Ordering::Relaxed) & Interest::PREFIXES;
         self.interest.store(events | prefixes, Ordering::Relaxed);

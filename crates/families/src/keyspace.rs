@@ -382,7 +382,9 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
         }
     }
 
-    ctx.data.env.shards.curve.reset();
+    if removed > 0 {
+        ctx.data.env.shards.curve.reset();
+    }
     if reach == Flush::All {
         ctx.data.env.shards.compression.note_flush();
     }

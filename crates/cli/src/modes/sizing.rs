@@ -29,7 +29,8 @@ pub(super) fn run(options: &Options) -> Result<()> {
                 say!("No curve: it needs a primary with maxmemory and an eviction policy.");
             }
             "too-little-traffic" => {
-                say!("No curve yet: the server has had too little traffic, or too few keys.");
+                say!("No curve yet: too little traffic since it was first asked for.");
+                say!("It needs 2,000 keys, and up to 20 reads for each. Ask again later.");
             }
             _ => bail!("This mode needs an Ochre server that is no sentinel."),
         }
@@ -101,7 +102,7 @@ pub(super) fn savings(info: &Info) -> Option<String> {
 
 fn why_no_savings(info: &Info) -> &'static str {
     match text(info, "compression_status") {
-        "on" => "Compression is on, but no string is compressed.",
+        "on" => "Compression is on, but no string is compressed yet.",
         "sampling" => "The server is still sampling its strings. Try again in a minute.",
         "estimated" => "Compression would save nothing.",
         _ => "The server has too few strings of 96 bytes to 32 KB to estimate compression.",

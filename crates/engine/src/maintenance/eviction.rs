@@ -96,6 +96,12 @@ fn order_of(worker: &Worker) -> Order {
 
 /// Tells the miss-ratio curve about the cache. Call it once a second.
 pub fn tune_curve(engine: &Engine, worker: &Worker) {
+    /// The memory of a shard apart from its keys, which the figure from the start lacks.
+    const SHARD_BYTES: usize = 2 << 10;
+
+    if !engine.shards.curve.is_wanted() {
+        return;
+    }
     let runtime = &worker.runtime;
     // A replica cannot tell its primary's evictions from deletions.
     if !runtime.evicts() || worker.follows || engine.loading.is_on() {
@@ -109,7 +115,8 @@ pub fn tune_curve(engine: &Engine, worker: &Worker) {
 
     // Keys with and without a TTL are taken to have the same mean size.
     let counted = ochre_base::memory::counted();
-    let data_bytes = counted.saturating_sub(engine.host.facts().startup_memory);
+    let empty_bytes = engine.host.facts().startup_memory + SHARD_BYTES * engine.shards.count();
+    let data_bytes = counted.saturating_sub(empty_bytes);
     let evictable_bytes = data_bytes / counts.keys().max(1) * keys;
 
     engine.shards.curve.tune(&Cache {

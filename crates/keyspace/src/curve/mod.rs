@@ -18,7 +18,7 @@
 mod miniature;
 mod prediction;
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use ochre_base::clock::Millis;
 use ochre_base::memory::{self, Uncounted, Working};
@@ -32,11 +32,10 @@ use crate::shard::DbIndex;
 
 /// The most keys in one miniature. Only a flood of far smaller keys gets there.
 pub const RESIDENTS_MAX: usize = 32_000;
-/// One key is watched for so many bytes of `maxmemory`, within the two bounds.
-const BYTES_PER_WATCHED: usize = 32 << 10;
-const WATCHED: (usize, usize) = (700, 2000);
+/// The number of watched keys that the real cache holds.
+const WATCHED: f64 = 2000.0;
 /// The largest share of watched keys. It bounds the cost in a cache with few keys.
-const RATE_MAX: f64 = 1.0 / 16.0;
+const RATE_MAX: f64 = 1.0 / 8.0;
 /// A cache with fewer keys gets no curve.
 const KEYS_MIN: usize = 2000;
 /// An observer reports at the latest after so many events, or lookups.
@@ -86,8 +85,7 @@ impl Cache {
     fn rate(&self) -> f64 {
         let room = self.maxmemory.saturating_sub(self.fixed_bytes) as f64;
         let growth = (room / self.evictable_bytes.max(1) as f64).clamp(1.0, 4.0);
-        let watched = (self.maxmemory / BYTES_PER_WATCHED).clamp(WATCHED.0, WATCHED.1);
-        (watched as f64 / (self.keys as f64 * growth)).min(RATE_MAX)
+        (WATCHED / (self.keys as f64 * growth)).min(RATE_MAX)
     }
 }
 
@@ -96,6 +94,7 @@ impl Cache {
 pub struct Curve {
     /// Keys whose hash bits are below it are watched; 0 without a prediction.
     threshold: AtomicU32,
+    is_wanted: AtomicBool,
     state: CachePadded<Mutex<State>>,
 }
 
@@ -131,8 +130,14 @@ impl Curve {
         }
     }
 
+    /// Whether [`Curve::points`] has ever been called. Until then, the curve should cost nothing.
+    pub fn is_wanted(&self) -> bool {
+        self.is_wanted.load(Relaxed)
+    }
+
     /// The points by ascending size; `None` after too little traffic.
     pub fn points(&self) -> Option<Vec<Point>> {
+        self.is_wanted.store(true, Relaxed);
         self.state.lock().prediction.as_ref()?.points()
     }
 

@@ -13,8 +13,8 @@ const SIZES: usize = PERCENTS.len();
 const REAL: usize = 2;
 /// The fewest reads of watched keys in a period.
 const PERIOD_READS_MIN: usize = 3000;
-/// Number of slots for [`Memo`]s.
-const MEMOS: usize = 8192;
+/// Number of slots for [`Memo`]s: several for each key of the largest miniature.
+const MEMOS: usize = 1 << 16;
 /// The real misses may correct the scale of the miniatures' misses by this share.
 const CORRECTION_MAX: f64 = 0.15;
 
@@ -89,6 +89,7 @@ impl Prediction {
     }
 
     pub(super) fn resize(&mut self, cache: &Cache) {
+        self.cache = *cache;
         for (miniature, percent) in self.miniatures.iter_mut().zip(PERCENTS.iter().cycle()) {
             let bytes = scaled(cache.maxmemory, *percent).saturating_sub(cache.fixed_bytes);
             miniature.set_capacity((bytes as f64 * self.rate) as usize);
@@ -200,6 +201,9 @@ impl Prediction {
         let correction = (real_misses * self.rate + 1.0) / (misses[REAL] + 1.0);
         let scale = correction.clamp(1.0 - CORRECTION_MAX, 1.0 + CORRECTION_MAX) / self.rate;
         let hit_ratio = |index: usize| {
+            if scaled(self.cache.maxmemory, PERCENTS[index % SIZES]) <= self.cache.fixed_bytes {
+                return 0.0;
+            }
             let predicted = real_misses + (misses[index] - misses[REAL]) * scale;
             (1.0 - predicted / real_lookups).clamp(0.0, 1.0)
         };
