@@ -49,6 +49,9 @@ const URGENT_PERCENT: u64 = 80;
 const BACK_PRESSURE_NS: u64 = 2_000_000;
 /// Resident bytes that the process needs beside its allocations.
 const OVERHEAD: usize = 10 << 20;
+/// A full cache up to this size returns its free pages once a second. They were a tenth of 32 MB.
+const SMALL_CACHE: usize = 256 << 20;
+const PURGE_INTERVAL_NS: u64 = 1_000_000_000;
 
 /// The defragmentation task.
 #[derive(Debug)]
@@ -63,6 +66,7 @@ pub(crate) struct Defragmenter {
     /// Time of the next check of resident memory. `poll_interval_ns` is the interval between checks.
     poll_due_ns: u64,
     poll_interval_ns: u64,
+    purge_due_ns: u64,
     /// Resident bytes when the last pass became urgent.
     urgent_from: usize,
     /// Resident memory has grown during an urgent pass.
@@ -117,6 +121,7 @@ impl Defragmenter {
             last_pass: None,
             due_ns: 0,
             poll_due_ns: 0,
+            purge_due_ns: 0,
             poll_interval_ns: POLL_INTERVAL_NS,
             urgent_from: 0,
             is_outrun: false,
@@ -156,6 +161,12 @@ impl Defragmenter {
 
     /// Measures resident memory, and switches urgent defragmentation on or off.
     fn poll(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
+        let is_due = now_ns >= self.purge_due_ns && maxmemory <= SMALL_CACHE;
+        if is_due && memory::counted() >= maxmemory - maxmemory / 16 {
+            self.purge_due_ns = now_ns + PURGE_INTERVAL_NS;
+            allocator::purge();
+        }
+
         let Some(resident) = resident_above_bound(maxmemory) else {
             if let Some(pass) = &mut self.pass {
                 pass.is_urgent = false;
