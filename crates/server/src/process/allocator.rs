@@ -236,6 +236,16 @@ pub(crate) fn configure_decay() {
     }
 }
 
+/// Makes glibc return large blocks when they are freed. zstd's trainer allocates there, and would
+/// leave 10 MB behind on each thread that it has run on.
+pub(crate) fn configure_libc() {
+    // SAFETY: the call takes two integers, and only changes a setting.
+    #[cfg(target_env = "gnu")]
+    if unsafe { nix::libc::mallopt(nix::libc::M_MMAP_THRESHOLD, 256 << 10) } == 0 {
+        crate::process::log::debug("Failed to set glibc's mmap threshold: using its default");
+    }
+}
+
 /// Starts or stops jemalloc's background threads (`jemalloc-bg-thread`), which purge dirty pages
 /// even when the freeing thread is idle. Call it after any fork, which threads do not survive.
 pub(crate) fn run_in_background(on: bool) {

@@ -86,6 +86,7 @@ pub(crate) fn assemble(
     ochre_base::pool::configure(usage::memory_max(), usage::memory_room);
     if instance::owns_process() {
         allocator::configure_decay();
+        allocator::configure_libc();
         allocator::run_in_background(settings.allocator_thread);
     }
 
