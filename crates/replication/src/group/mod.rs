@@ -151,7 +151,7 @@ pub struct Machine {
     peers: BTreeMap<Address, Peer>,
     /// The time at which this primary was promoted, or last had a lease.
     served_at: BootTime,
-    /// The time at which this primary was promoted, or last reached a majority.
+    /// The time at which this primary last reached a majority; long ago if not since its promotion.
     reached_quorum_at: BootTime,
     /// The last time at which this primary has heard of a leader that is newer than its data.
     deposed_at: BootTime,
@@ -213,7 +213,7 @@ impl Machine {
         let is_follower = matches!(self.role, Role::Follower);
         if should_lead && is_follower {
             self.served_at = self.facts.now;
-            self.reached_quorum_at = self.facts.now;
+            self.reached_quorum_at = BootTime::LONG_AGO;
             self.become_candidate(0);
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;

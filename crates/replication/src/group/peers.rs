@@ -293,7 +293,13 @@ impl Machine {
     /// Whether no majority has answered this primary for `sync-timeout`. It should then appear to be
     /// down, so that the sentinels or the cluster choose another one (rule 20).
     pub fn is_cut_off(&self) -> bool {
-        let timeout_ms = self.config.timeout_ms.max(SILENT_MS);
+        // A new primary that reaches nobody was the wrong choice, and the group is already down.
+        let timeout_ms = if self.reached_quorum_at == BootTime::LONG_AGO {
+            SILENT_MS
+        } else {
+            self.config.timeout_ms.max(SILENT_MS)
+        };
+
         !matches!(self.role, Role::Follower)
             && self.facts.now - self.reached_quorum_at.max(self.served_at) > timeout_ms
     }
