@@ -30,7 +30,9 @@ pub(super) fn run(options: &Options) -> Result<()> {
             }
             "too-little-traffic" => {
                 say!("No curve yet: too little traffic since it was first asked for.");
-                say!("It needs 2,000 keys, and up to 20 reads for each. Ask again later.");
+                say!(
+                    "It needs 2,000 keys, and the traffic to warm up the largest size. Ask again later."
+                );
             }
             _ => bail!("This mode needs an Ochre server that is no sentinel."),
         }

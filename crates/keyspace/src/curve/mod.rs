@@ -7,8 +7,8 @@
 //! The miniatures assume that a client stores a key after it has missed it. So one that misses where the
 //! server hits stores the key, with a new TTL. One that hits where the server misses ignores the next write.
 //!
-//! Counts are kept by *period*, and each period halves the earlier ones. The first only warms the
-//! miniatures up. A flush, other settings or a far different number of keys start anew.
+//! Counts are kept by *period*, and each period halves the earlier ones. They begin when the miniatures
+//! have filled. A flush, other settings or a far different number of keys start anew.
 //!
 //! A thread collects its events in an [`Observer`], so a command takes no lock. The one mutex is a leaf.
 //! The miniatures' memory is uncounted, and bounded by [`RESIDENTS_MAX`].

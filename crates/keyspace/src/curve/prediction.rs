@@ -17,6 +17,8 @@ const PERIOD_READS_MIN: usize = 3000;
 const MEMOS: usize = 1 << 16;
 /// The real misses may correct the scale of the miniatures' misses by this share.
 const CORRECTION_MAX: f64 = 0.15;
+/// The warm-up lasts while more than this share of the lookups only fills the largest miniature.
+const FILLING_MAX: f64 = 0.02;
 
 /// The prediction for one size.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +29,7 @@ pub struct Point {
     pub maxmemory: usize,
     /// The share of lookups that would hit under the present policy.
     pub hit_ratio: f64,
-    /// The same under the adaptive policy.
+    /// The share of lookups that would hit under the adaptive policy.
     pub adaptive_hit_ratio: f64,
 }
 
@@ -59,7 +61,9 @@ pub(super) struct Prediction {
     swept_at_ms: Millis,
     period: Counts,
     period_reads: usize,
-    /// The sum of the earlier periods; `None` during the first.
+    /// The keys of the largest miniature when the period began; `None` during the first.
+    period_residents: Option<usize>,
+    /// The sum of the earlier periods; `None` during the warm-up.
     past: Option<Counts>,
 }
 
@@ -78,6 +82,7 @@ impl Prediction {
             swept_at_ms: 0,
             period: Counts::default(),
             period_reads: 0,
+            period_residents: None,
             past: None,
         }
     }
@@ -186,11 +191,22 @@ impl Prediction {
 
         self.period_reads = 0;
         let new = std::mem::take(&mut self.period);
-        self.past = Some(self.past.map_or_else(Counts::default, |old| Counts {
+
+        // A miniature that is still filling misses keys that a real cache of its size would have.
+        let residents = self.miniatures[SIZES - 1].len();
+        let is_warm = self.period_residents.replace(residents).is_some_and(|before| {
+            residents.saturating_sub(before) as f64 <= FILLING_MAX * new.real_lookups * self.rate
+        });
+        if self.past.is_none() && !is_warm {
+            return;
+        }
+
+        let old = self.past.unwrap_or_default();
+        self.past = Some(Counts {
             real_lookups: old.real_lookups / 2.0 + new.real_lookups,
             real_misses: old.real_misses / 2.0 + new.real_misses,
             misses: std::array::from_fn(|at| old.misses[at] / 2.0 + new.misses[at]),
-        }));
+        });
     }
 
     pub(super) fn points(&self) -> Option<Vec<Point>> {
@@ -224,4 +240,38 @@ fn scaled(bytes: usize, percent: usize) -> usize {
 
 fn clamped(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use ochre_base::rng::Rng;
+
+    use super::*;
+    use crate::evict::AccessClock;
+
+    /// The real cache holds a third of the keys, so four times its memory would hold all.
+    #[test]
+    fn no_prediction_appears_before_the_largest_miniature_has_filled() {
+        let cache = Cache {
+            order: Order { policy: Policy::AllKeysLru, samples: 5, clock: AccessClock::default() },
+            only_writes_touch: false,
+            maxmemory: 20_000_000,
+            keys: 200_000,
+            evictable_bytes: 20_000_000,
+            fixed_bytes: 0,
+        };
+        let mut prediction = Prediction::new(&cache);
+        prediction.resize(&cache);
+
+        let mut rng = Rng::new(1);
+        let read = Use::Read(Some(Found { bytes: 100, expiry: None }));
+        let first = (0..100_000).find_map(|now_ms| {
+            prediction.apply(rng.below(6000) as KeyId, read, now_ms);
+            prediction.count_real(100, 67);
+            prediction.points()
+        });
+
+        let largest = first.expect("the warm-up ends")[SIZES - 1];
+        assert!(largest.hit_ratio > 0.98, "{largest:?}");
+    }
 }
