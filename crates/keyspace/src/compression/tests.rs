@@ -134,3 +134,31 @@ fn a_flush_discards_the_dictionary_that_is_being_trained() {
     shards.compression.run_round(&Visited(&shards, &|| shards.compression.note_flush()), 0.1, 1);
     assert_eq!(shards.compression.pin().count(), 0);
 }
+
+#[test]
+fn a_process_without_room_for_the_trainer_still_compresses() {
+    struct Tight(Shards);
+
+    impl Store for Tight {
+        fn count(&self) -> ShardId {
+            self.0.ids().end
+        }
+
+        fn has_room(&self, _: usize) -> bool {
+            false
+        }
+
+        fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
+            Some(self.0.visit(id, visit))
+        }
+    }
+
+    let store = Tight(with_one_string());
+    for name in 1..200 {
+        set(&store.0, &[name], &PROSE[usize::from(name) * 40..][..1000]);
+    }
+    store.0.compression.run_round(&store, 0.1, 1);
+
+    let sizes = store.0.lock_all().counts(None, 0).compressed;
+    assert!(sizes.values == 200 && sizes.ratio() > 4.0, "{sizes:?}");
+}
