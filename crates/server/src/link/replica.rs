@@ -44,7 +44,7 @@ use ochre_os::net::{Socket, resolve};
 use ochre_os::thread;
 use ochre_rdb::LoadError;
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
-use ochre_replication::group::NodeId;
+use ochre_replication::group::{Machine, NodeId};
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Link, Progress, Received, ReplicaHandshake};
 
@@ -554,10 +554,12 @@ impl PrimaryConnection<'_> {
     /// need this replica long before `repl-timeout`.
     fn check_silence(&self) -> Result<(), LinkError> {
         let engine = self.context.engine;
+        // Before the grant of a term, heartbeats may come from the successor of the silent process.
+        let is_alive = |machine: &Machine| self.term.is_some() && machine.hears_primary();
         let is_silent = engine.group.has_group_data()
             && self.now_ms() - self.link.last_input_ms()
                 > engine.settings().sync_timeout_ms.max(GROUP_SILENCE_MS)
-            && group::with(engine, |machine| machine.is_member() && !machine.hears_primary());
+            && group::with(engine, |machine| machine.is_member() && !is_alive(machine));
         if is_silent { Err(LinkError::Silent) } else { Ok(()) }
     }
 
