@@ -108,7 +108,9 @@ fn waiting_command(row: &Row) {
     first.send(&["EVAL", script, "1", "k"]);
     eventually("a command has waited", || {
         others.iter_mut().for_each(|client| drop(client.line("GET k")));
-        stat(&server, "held_up_commands") > 0
+        // The script is busy for a moment before it ends, and INFO fails then.
+        let info = server.client().shown("INFO stats");
+        info.contains("held_up_commands:") && !info.contains("held_up_commands:0")
     });
     witness.finds("EVAL took");
 }
