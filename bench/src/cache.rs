@@ -152,7 +152,7 @@ fn replay(client: &mut Client, clock: &File, requests: &[[u32; 3]]) -> Result<f6
 /// The predicted misses under both policies, as differences from the measured `misses`. Unlike the
 /// replay, the server also counts a key's further misses within one batch.
 fn prediction(client: &mut Client, percent: u32, misses: f64) -> String {
-    if client.info("cache", "curve_status") != "ok" {
+    if !client.shown("INFO cache").contains(&format!("curve_{percent}:")) {
         return "too short a run".to_owned();
     }
     let [now, then] = [100, percent].map(|percent| {

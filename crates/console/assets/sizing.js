@@ -21,7 +21,9 @@ function curve(info) {
   if (info.curve_status === 'no-eviction') return notice(t('The curve needs a primary that evicts at maxmemory'));
   if (info.curve_status !== 'ok') return notice(t('Too little traffic for a prediction'));
 
-  const points = [25, 50, 100, 200, 400].map(percent => partsOf(info[`curve_${percent}`]));
+  // The larger sizes appear later.
+  const rows = [25, 50, 100, 200, 400].map(percent => info[`curve_${percent}`]);
+  const points = rows.filter(Boolean).map(row => partsOf(row));
   const sizes = points.map(it => size(Number(it.maxmemory)));
   const lines = ['hit_ratio', 'adaptive_hit_ratio'].map(name => points.map(it => 100 * Number(it[name])));
   const low = Math.min(95, 5 * Math.floor(Math.min(...lines.flat()) / 5));

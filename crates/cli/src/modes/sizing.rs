@@ -31,7 +31,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
             "too-little-traffic" => {
                 say!("No curve yet: too little traffic since it was first asked for.");
                 say!(
-                    "It needs 2,000 keys, and the traffic to warm up the largest size. Ask again later."
+                    "It needs 2,000 keys, and enough reads to warm up a copy of the cache. Ask again later."
                 );
             }
             _ => bail!("This mode needs an Ochre server that is no sentinel."),
@@ -75,6 +75,9 @@ fn print_curve(info: &Info) {
     };
     let rows = [25, 50, 100, 200, 400].into_iter().filter_map(row).collect();
     tables::print(["memory", "hits", "adaptive", "directive"], rows);
+    if text(info, "curve_400").is_empty() {
+        say!("Larger sizes have had too little traffic. Ask again later.");
+    }
 
     let policy = text(info, "maxmemory_policy");
     let keys = if policy.starts_with("volatile") { "volatile" } else { "allkeys" };

@@ -7,8 +7,8 @@
 //! The miniatures assume that a client stores a key after it has missed it. So one that misses where the
 //! server hits stores the key, with a new TTL. One that hits where the server misses ignores the next write.
 //!
-//! Counts are kept by *period*, and each period halves the earlier ones. They begin when the miniatures
-//! have filled. A flush, other settings or a far different number of keys start anew.
+//! Counts are kept by *period*, and each period halves the earlier ones. A size gets its point when its
+//! miniature has filled. A flush, other settings or a far different number of keys start anew.
 //!
 //! A thread collects its events in an [`Observer`], so a command takes no lock. The one mutex is a leaf.
 //! The miniatures' memory is uncounted, and bounded by [`RESIDENTS_MAX`].
@@ -135,7 +135,7 @@ impl Curve {
         self.is_wanted.load(Relaxed)
     }
 
-    /// The points by ascending size; `None` after too little traffic.
+    /// The points by ascending size; `None` after too little traffic. The larger sizes appear last.
     pub fn points(&self) -> Option<Vec<Point>> {
         self.is_wanted.store(true, Relaxed);
         self.state.lock().prediction.as_ref()?.points()

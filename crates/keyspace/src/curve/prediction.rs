@@ -17,7 +17,7 @@ const PERIOD_READS_MIN: usize = 3000;
 const MEMOS: usize = 1 << 16;
 /// The real misses may correct the scale of the miniatures' misses by this share.
 const CORRECTION_MAX: f64 = 0.15;
-/// The warm-up lasts while more than this share of the lookups only fills the largest miniature.
+/// A miniature's warm-up lasts while more than this share of the lookups only fills it.
 const FILLING_MAX: f64 = 0.02;
 
 /// The prediction for one size.
@@ -61,10 +61,12 @@ pub(super) struct Prediction {
     swept_at_ms: Millis,
     period: Counts,
     period_reads: usize,
-    /// The keys of the largest miniature when the period began; `None` during the first.
-    period_residents: Option<usize>,
-    /// The sum of the earlier periods; `None` during the warm-up.
-    past: Option<Counts>,
+    /// The keys at each size when the period began; `None` during the first.
+    period_residents: Option<[usize; SIZES]>,
+    /// Number of the sizes, from the smallest, whose warm-up has ended.
+    warm_sizes: usize,
+    /// The sum of the earlier periods since the last warm-up.
+    past: Counts,
 }
 
 impl Prediction {
@@ -83,7 +85,8 @@ impl Prediction {
             period: Counts::default(),
             period_reads: 0,
             period_residents: None,
-            past: None,
+            warm_sizes: 0,
+            past: Counts::default(),
         }
     }
 
@@ -192,26 +195,35 @@ impl Prediction {
         self.period_reads = 0;
         let new = std::mem::take(&mut self.period);
 
-        // A miniature that is still filling misses keys that a real cache of its size would have.
-        let residents = self.miniatures[SIZES - 1].len();
-        let is_warm = self.period_residents.replace(residents).is_some_and(|before| {
-            residents.saturating_sub(before) as f64 <= FILLING_MAX * new.real_lookups * self.rate
-        });
-        if self.past.is_none() && !is_warm {
-            return;
+        let warm_sizes = self.count_warm_sizes(new.real_lookups);
+        if warm_sizes > self.warm_sizes {
+            self.warm_sizes = warm_sizes;
+            self.past = Counts::default();
         }
 
-        let old = self.past.unwrap_or_default();
-        self.past = Some(Counts {
+        let old = self.past;
+        self.past = Counts {
             real_lookups: old.real_lookups / 2.0 + new.real_lookups,
             real_misses: old.real_misses / 2.0 + new.real_misses,
             misses: std::array::from_fn(|at| old.misses[at] / 2.0 + new.misses[at]),
-        });
+        };
+    }
+
+    /// The number of sizes that have hardly grown in a period with so many lookups. A miniature that is
+    /// still filling misses keys that a real cache of its size would have.
+    fn count_warm_sizes(&mut self, lookups: f64) -> usize {
+        let now = std::array::from_fn(|at| self.miniatures[at].len());
+        let Some(before) = self.period_residents.replace(now) else { return 0 };
+
+        let growth_max = (FILLING_MAX * lookups * self.rate) as usize;
+        (0..SIZES).take_while(|at| now[*at] <= before[*at] + growth_max).count()
     }
 
     pub(super) fn points(&self) -> Option<Vec<Point>> {
-        let Counts { real_lookups, real_misses, misses } =
-            self.past.filter(|it| it.real_lookups > 0.0)?;
+        let Counts { real_lookups, real_misses, misses } = self.past;
+        if self.warm_sizes <= REAL || real_lookups == 0.0 {
+            return None;
+        }
 
         // The correction is bounded, because one absent hot key can cause most real misses.
         let correction = (real_misses * self.rate + 1.0) / (misses[REAL] + 1.0);
@@ -230,7 +242,7 @@ impl Prediction {
             hit_ratio: hit_ratio(at),
             adaptive_hit_ratio: hit_ratio(self.miniatures.len() - SIZES + at),
         };
-        Some(PERCENTS.into_iter().enumerate().map(point).collect())
+        Some(PERCENTS.into_iter().enumerate().take(self.warm_sizes).map(point).collect())
     }
 }
 
@@ -251,7 +263,7 @@ mod tests {
 
     /// The real cache holds a third of the keys, so four times its memory would hold all.
     #[test]
-    fn no_prediction_appears_before_the_largest_miniature_has_filled() {
+    fn a_size_gets_no_prediction_before_its_miniature_has_filled() {
         let cache = Cache {
             order: Order { policy: Policy::AllKeysLru, samples: 5, clock: AccessClock::default() },
             only_writes_touch: false,
@@ -268,10 +280,10 @@ mod tests {
         let first = (0..100_000).find_map(|now_ms| {
             prediction.apply(rng.below(6000) as KeyId, read, now_ms);
             prediction.count_real(100, 67);
-            prediction.points()
+            prediction.points()?.get(SIZES - 1).copied()
         });
 
-        let largest = first.expect("the warm-up ends")[SIZES - 1];
+        let largest = first.expect("the warm-up ends");
         assert!(largest.hit_ratio > 0.98, "{largest:?}");
     }
 }
