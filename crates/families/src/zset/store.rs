@@ -56,8 +56,15 @@ fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
     if ctx.data.find(target).is_some() {
         ctx.data.effect([b"DEL", target.name].iter());
     }
+
+    // A long member ends the packed encoding. It goes first, because that encoding turns -0 into 0.
+    let mut entries = Vec::from_iter(result.view().iter());
+    if let Some(longest) = (0..entries.len()).rev().max_by_key(|at| entries[*at].member.len()) {
+        entries[..=longest].rotate_right(1);
+    }
+
     let mut room = [0; F64_TEXT_MAX];
-    for some in Vec::from_iter(result.view().iter()).chunks(LOGGED_AT_ONCE) {
+    for some in entries.chunks(LOGGED_AT_ONCE) {
         let mut words = vec![b"ZADD".to_vec(), target.name.to_vec()];
         for entry in some {
             words.extend([format_f64(entry.score, &mut room).to_vec(), entry.member.to_vec()]);
