@@ -10,6 +10,7 @@
 //!
 //! The defence ends after the node timeout. A slot that came key by key has no other copy, so its
 //! time runs only after rejoining, and it survives a restart: nodes.conf lists it as importing.
+//! Against the source of an atomic move, the defence lasts for as long as that node holds writes back.
 
 use ochre_base::clock::Millis;
 use ochre_base::plant;
@@ -27,6 +28,8 @@ pub(super) struct Acquired {
     /// The source, if the slot came key by key.
     pub(super) emptied_source: Option<NodeId>,
     until: Millis,
+    /// The source of an atomic move, and the time until which it takes no write in the slot.
+    paused_source: Option<(NodeId, Millis)>,
 }
 
 impl Machine {
@@ -44,7 +47,11 @@ impl Machine {
             let emptied_source = emptied.map(|key| self.nodes[key].facts.id);
             let source_shard = self.nodes[source].facts.shard;
             let until = self.now + self.config.node_timeout;
-            self.acquired.insert(slot, Acquired { source_shard, emptied_source, until });
+            let paused_until = self.now + 2 * self.config.manual_failover_timeout;
+            let paused_source =
+                emptied.is_none().then_some((self.nodes[source].facts.id, paused_until));
+            self.acquired
+                .insert(slot, Acquired { source_shard, emptied_source, until, paused_source });
         }
         self.nodes.set_owner(slot, Some(self.me));
     }
@@ -90,7 +97,8 @@ impl Machine {
             if is_away && acquired.emptied_source.is_some() {
                 acquired.until = self.now + self.config.node_timeout;
             }
-            self.now <= acquired.until && self.nodes.owner(*slot) == Some(self.me)
+            let is_paused = acquired.paused_source.is_some_and(|(_, until)| self.now <= until);
+            (self.now <= acquired.until || is_paused) && self.nodes.owner(*slot) == Some(self.me)
         });
         if self.acquired.len() < count {
             self.unsaved = self.unsaved.max(Unsaved::Facts);
@@ -101,8 +109,12 @@ impl Machine {
     pub(super) fn defends(&self, slot: u16, sender: Key) -> bool {
         plant!(YieldImportedSlots, return false);
         plant!(KeepEpoch, return false);
-        let is_from_sender =
-            |acquired: &Acquired| acquired.source_shard == self.nodes[sender].facts.shard;
+        let theirs = &self.nodes[sender].facts;
+        let is_from_sender = |acquired: &Acquired| match acquired.paused_source {
+            // The source's successor may have taken writes by now.
+            Some((source, _)) if self.now > acquired.until => source == theirs.id,
+            _ => acquired.source_shard == theirs.shard,
+        };
         self.acquired.get(&slot).is_some_and(is_from_sender)
             && self.nodes.owner(slot) == Some(self.me)
     }
