@@ -69,6 +69,10 @@ fn minus_zero_keeps_its_sign_in_a_union_with_a_long_member() {
     bench.run(&format!("ZADD b 0 e -1 {long}"));
     bench.run("ZUNIONSTORE d 2 a b WEIGHTS -1 -1");
     assert_eq!(bench.run("ZSCORE d e"), "$2|-0|");
+
+    bench.run(&format!("ZADD a 0 z{long}"));
+    bench.run("ZUNIONSTORE d 1 a WEIGHTS -0 AGGREGATE COUNT");
+    assert!(bench.log_text().contains(&format!("ZADD d -0 z{long} -0 e")));
 }
 
 #[test]
