@@ -1,8 +1,11 @@
 //! The data of one index.
 //!
 //! The ids of n documents are 1 to n. A document keeps its id when it changes, and only the postings
-//! that differ are written. When a document is removed, the last one takes its id. So nothing is
-//! ever dead: all counts are exact, memory is freed at once, and compaction is one such move.
+//! that differ are written. When a document is removed, the last one takes its id. So all counts
+//! are exact, memory is freed at once, and compaction is one such move.
+//!
+//! Queries cannot wait for thousands of removals. So a mass deletion leaves **tombstones**, which queries
+//! do not see ([`crate::hidden`]). They are removed a few at a time, and each new document removes one.
 //!
 //! A change costs O(log n) for each term of the one or two documents.
 //!
@@ -26,6 +29,8 @@ use crate::schema::{FieldMask, Flag, Schema};
 pub(crate) type DocId = u32;
 /// An id after all documents.
 pub(crate) const END: DocId = DocId::MAX;
+/// The expiry that marks a tombstone. It is before all others.
+const TOMBSTONE: Millis = Millis::MIN;
 
 /// The metadata of an indexed key that can change without its indexed values.
 #[derive(Debug, Clone, Copy, Default)]
@@ -84,7 +89,7 @@ pub(crate) struct Contents {
     /// The bits of all TEXT fields.
     pub(crate) text_fields: FieldMask,
     /// The sum of the documents' lengths.
-    total_len: u64,
+    pub(crate) total_len: u64,
     /// Approximate memory of the keys' names, with their entries in `ids`.
     key_bytes: usize,
     /// The sum of [`Details::heap_bytes`].
@@ -158,12 +163,12 @@ impl Contents {
 
     /// The names of all documents.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<[u8]>> {
-        self.ids.keys()
+        self.ids.iter().filter(|(_, id)| self.expiry(**id) != Some(TOMBSTONE)).map(|(key, _)| key)
     }
 
-    /// The mean of the documents' lengths.
-    pub(crate) fn average_len(&self) -> f64 {
-        self.total_len as f64 / self.len() as f64
+    /// The TEXT fields that a query is restricted to; `None` if those are all.
+    pub(crate) fn restriction(&self, fields: FieldMask) -> Option<FieldMask> {
+        (self.text_fields & !fields != 0 || fields == 0).then_some(fields)
     }
 
     /// The words, and then the tags of each TAG field.
@@ -219,6 +224,25 @@ impl Contents {
         self.details[id as usize - 1].fingerprint = version.fingerprint;
     }
 
+    /// Turns the document of a key into a tombstone, if it has one. O(log n).
+    pub(crate) fn remove_later(&mut self, key: &[u8]) {
+        if let Some(id) = self.id_of(key) {
+            self.set_version(id, Version { expiry: Some(TOMBSTONE), ..Version::default() });
+        }
+    }
+
+    pub(crate) fn tombstones(&self) -> impl DoubleEndedIterator<Item = DocId> {
+        self.expiries.range(..=(TOMBSTONE, END)).map(|(_, id)| *id)
+    }
+
+    /// Removes up to `count` tombstones. The last go first, because fewer documents move then.
+    pub(crate) fn purge(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(id) = self.tombstones().next_back() else { return };
+            self.remove(&Arc::clone(&self.details(id).key));
+        }
+    }
+
     /// Removes the document of a key, if it has one.
     pub(crate) fn remove(&mut self, key: &[u8]) {
         let Some(id) = self.ids.remove(key) else { return };
@@ -254,6 +278,8 @@ impl Contents {
 
     /// Adds a document without any value.
     fn push(&mut self, key: Arc<[u8]>) -> DocId {
+        self.purge(1);
+
         let id = self.len() as DocId + 1;
         self.key_bytes += key_bytes(&key);
         self.ids.insert(Arc::clone(&key), id);

@@ -69,12 +69,14 @@ impl Dictionary {
         self.terms[*self.numbers.get(text)? as usize].as_deref()
     }
 
-    /// The texts of the terms in order, from the first one that is not less than `start`.
-    pub(crate) fn texts_from<'a>(
+    /// The terms in order, from the first one that is not less than `start`. Each comes with its text.
+    pub(crate) fn terms_from<'a>(
         &'a self,
         start: &[u8],
-    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.numbers.range::<[u8], _>((Included(start), Unbounded)).map(|(text, _)| &**text)
+    ) -> impl Iterator<Item = (&'a [u8], &'a Term)> + use<'a> {
+        let numbers = self.numbers.range::<[u8], _>((Included(start), Unbounded));
+        numbers
+            .filter_map(|(text, number)| Some((&**text, self.terms[*number as usize].as_deref()?)))
     }
 
     /// The texts of the terms that may contain `part`, in order; `None` if only a scan can tell.

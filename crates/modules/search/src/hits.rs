@@ -8,14 +8,15 @@
 use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 
-use ochre_base::token;
+use ochre_base::token::{self, Deadline};
 use ochre_command::{Data, Key};
 use ochre_keyspace::shard::Shard;
 
 use crate::contents::{Contents, Version};
+use crate::hidden::Hidden;
 use crate::index::{Definition, Index};
 use crate::query::profile::Profile;
-use crate::query::run::{self, Found, Hit, IndexView, Page, Sink, Stored, Wanted};
+use crate::query::run::{self, Found, Hit, IndexView, Page, Sink, Stored, TIMED_OUT, Wanted};
 use crate::query::{Query, Timer};
 use crate::queue::Place;
 use crate::schema::Selector;
@@ -35,6 +36,8 @@ pub(crate) struct Request {
     pub(crate) wanted: Wanted,
     /// The time limit for finding the matches, in milliseconds; 0 for none.
     pub(crate) timeout_ms: u64,
+    /// The time limit for indexing earlier writes. Only a query's own TIMEOUT sets one.
+    pub(crate) refresh_timeout_ms: u64,
 }
 
 /// The copy of a result's key.
@@ -61,16 +64,25 @@ impl Request {
         if let Some(profile) = &mut profile {
             profile.parsed_ns = server.ticks_ns();
         }
+        let deadline =
+            (self.refresh_timeout_ms > 0).then(|| Deadline::after_ms(self.refresh_timeout_ms));
         let as_of = search.refresh(data, &self.index, args);
+        let is_late = deadline.is_some_and(Deadline::end);
         let contents = self.index.read();
         if let Some(profile) = &mut profile {
             profile.refreshed_ns = server.ticks_ns();
         }
 
+        if is_late {
+            return Found { total: 0, hits: Vec::new(), warning: Some(TIMED_OUT) };
+        }
+
         let clock = || server.ticks_ns();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
         let schema = &self.definition.schema;
-        let index = IndexView { schema, contents: &contents, now: data.env.expiry_now, as_of };
+        let hidden = &Hidden::of(&contents);
+        let index =
+            IndexView { schema, contents: &contents, hidden, now: data.env.expiry_now, as_of };
 
         let mut hits = Vec::new();
         let mut collect = |result: run::Matched<'_>| {
@@ -161,7 +173,8 @@ impl Request {
             page: Page::first(1),
             counts: false,
         };
-        let index = IndexView { schema, contents: &contents, now: 0, as_of: hit.as_of };
+        let hidden = &Hidden::of(&contents);
+        let index = IndexView { schema, contents: &contents, hidden, now: 0, as_of: hit.as_of };
         let no_timer = Timer { clock: &|| 0, measures: false };
 
         let mut matches = false;

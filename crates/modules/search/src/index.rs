@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use ochre_base::clock::Millis;
 use ochre_base::token;
@@ -29,6 +29,10 @@ use crate::source::{Fields, Source};
 const STOPPED: i64 = i64::MIN;
 /// Maximum number of vectors whose neighbours are found and not linked. They do not see each other.
 const PLANS_MAX: usize = 16;
+/// With more waiting keys than this, deletions leave tombstones.
+const MASS_DELETION: usize = 512;
+/// Number of tombstones that one hold of the lock removes.
+const PURGED_AT_ONCE: usize = 16;
 
 /// The rules by which an index reads documents.
 #[derive(Debug, Clone)]
@@ -118,6 +122,7 @@ pub(crate) struct Index {
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     pub(crate) documents: AtomicUsize,
+    has_tombstones: AtomicBool,
     /// A copy of [`Contents::bytes`].
     pub(crate) bytes: AtomicUsize,
     /// Number of vectors not yet linked into the graph.
@@ -324,7 +329,9 @@ impl Index {
 
     /// Whether the background threads cannot go on before a query applies their work.
     pub(crate) fn is_congested(&self) -> bool {
-        self.queue.is_full() && self.queue.has_ready() || self.plans.lock().len() >= PLANS_MAX
+        self.queue.is_full() && self.queue.has_ready()
+            || self.plans.lock().len() >= PLANS_MAX
+            || self.gauges.has_tombstones.load(SeqCst)
     }
 
     /// Applies the changes and links that are ready, for a query.
@@ -334,7 +341,9 @@ impl Index {
 
     /// Applies the changes and links that are ready, if the lock is free. Returns whether it did.
     pub(crate) fn try_apply(&self) -> bool {
-        let has_work = self.queue.has_ready() || !self.plans.lock().is_empty();
+        let has_work = self.queue.has_ready()
+            || !self.plans.lock().is_empty()
+            || self.gauges.has_tombstones.load(SeqCst);
         let contents = has_work.then(|| self.contents.try_write()).flatten();
         contents.map(|mut contents| self.apply_to(&mut contents)).is_some()
     }
@@ -348,7 +357,15 @@ impl Index {
         }
         self.count_unlinked(contents.unlinked(), false);
 
-        for (name, Change { version, field_expiry, outcome }, _freeing) in self.queue.take_ready() {
+        let ready = self.queue.take_ready();
+        let is_mass_deletion =
+            self.gauges.has_tombstones.load(SeqCst) || self.queue.backlog() > MASS_DELETION;
+        if ready.is_empty() {
+            contents.purge(PURGED_AT_ONCE);
+            self.count_unlinked(contents.unlinked(), false);
+        }
+
+        for (name, Change { version, field_expiry, outcome }, freeing) in ready {
             contents.expiring.set(&name, field_expiry);
             match outcome {
                 Outcome::Same => {
@@ -357,6 +374,10 @@ impl Index {
                     id.into_iter().for_each(|id| contents.set_version(id, version));
                 }
                 Outcome::New(analysis) => contents.put(name, version, analysis),
+                // Eviction counts on the memory.
+                Outcome::Absent if is_mass_deletion && freeing.bytes() == 0 => {
+                    contents.remove_later(&name);
+                }
                 Outcome::Absent => contents.remove(&name),
                 Outcome::Failed(failure) => {
                     contents.remove(&name);
@@ -366,6 +387,7 @@ impl Index {
             self.count_unlinked(contents.unlinked(), version.write != 0);
         }
 
+        self.gauges.has_tombstones.store(contents.tombstones().next().is_some(), SeqCst);
         self.gauges.documents.store(contents.len(), SeqCst);
         self.gauges.bytes.store(contents.bytes(), SeqCst);
     }

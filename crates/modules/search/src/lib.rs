@@ -32,6 +32,7 @@ mod contents;
 mod dictionary;
 mod expiring;
 mod fuzzy;
+mod hidden;
 mod highlight;
 mod hits;
 mod index;

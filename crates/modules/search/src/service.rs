@@ -301,7 +301,9 @@ fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, should_continue: &d
         let began_ns = server.ticks_ns();
         match step {
             Step::Apply => index.apply(),
-            Step::Copy(..) if !should_continue() => return index.apply(),
+            Step::Copy(..) if !should_continue() || !token::should_continue(1000) => {
+                return index.apply();
+            }
             Step::Copy(place, name) => {
                 let key = Key::new(&name);
                 let id = data.env.shards.of(key.hash);

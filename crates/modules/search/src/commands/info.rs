@@ -141,7 +141,7 @@ fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     let columns =
         |figure: fn(&Column) -> usize| -> usize { contents.columns.iter().map(figure).sum() };
 
-    let docs = contents.len();
+    let docs = contents.len() - contents.tombstones().count();
     let records = postings(|it| it.postings) + columns(Column::number_count);
     let inverted = postings(|it| it.bytes) + columns(Column::number_bytes);
     let positions = postings(|it| it.positions);

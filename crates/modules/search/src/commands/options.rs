@@ -38,6 +38,7 @@ pub(crate) struct QueryOptions<'a> {
     window: Window,
     pub(crate) scorer: Scorer,
     payload: &'a [u8],
+    timeout_ms: Option<u64>,
     /// WITHCOUNT gives true, and WITHOUTCOUNT false.
     pub(crate) counts: Option<bool>,
 }
@@ -62,6 +63,7 @@ impl<'a> QueryOptions<'a> {
                 Scorer::TfIdf
             },
             payload: &[],
+            timeout_ms: None,
             counts: None,
         }
     }
@@ -94,7 +96,7 @@ impl<'a> QueryOptions<'a> {
             "NOSTOPWORDS" => self.keeps_stop_words = true,
             "INFIELDS" => self.fields = Some(args.list("INFIELDS")?),
             "INKEYS" => self.keys = Some(args.list("INKEYS")?),
-            "TIMEOUT" => self.settings.query_timeout_ms = args.count("TIMEOUT")? as u64,
+            "TIMEOUT" => self.timeout_ms = Some(args.count("TIMEOUT")? as u64),
             "PAYLOAD" => self.payload = args.word("PAYLOAD")?,
             "WITHCOUNT" => self.counts = Some(true),
             "WITHOUTCOUNT" => self.counts = Some(false),
@@ -142,8 +144,7 @@ impl<'a> QueryOptions<'a> {
         is_scored: bool,
         values: Vec<Stored>,
     ) -> Request {
-        let ModuleSettings { prefix_min, expansions_max, query_timeout_ms: timeout_ms, .. } =
-            self.settings;
+        let ModuleSettings { prefix_min, expansions_max, query_timeout_ms, .. } = self.settings;
         index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
 
         let wanted = Wanted {
@@ -161,7 +162,8 @@ impl<'a> QueryOptions<'a> {
             definition: index.definition(),
             query,
             wanted,
-            timeout_ms,
+            timeout_ms: self.timeout_ms.unwrap_or(query_timeout_ms),
+            refresh_timeout_ms: self.timeout_ms.unwrap_or(0),
         }
     }
 }

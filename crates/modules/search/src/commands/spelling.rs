@@ -15,6 +15,7 @@ use super::{
 use crate::contents::Contents;
 use crate::dictionary::Term;
 use crate::fuzzy::Distance;
+use crate::hidden::Hidden;
 use crate::query::Clause;
 use crate::schema::FieldMask;
 use crate::text;
@@ -94,8 +95,11 @@ fn tags(ctx: &mut Ctx<'_>) -> Result {
     service(ctx)?.refresh(&mut ctx.data, &index, &ctx.args[2..]);
     let contents = index.read();
     let tags = contents.columns[at].tags.as_ref().ok_or_else(|| error!("Not a tag field"))?;
+    let hidden = Hidden::of(&contents);
+    let tags =
+        Vec::from_iter(tags.terms_from(&[]).filter(|(_, it)| hidden.visible_with(it, None, 1) > 0));
     ctx.reply.set(tags.len());
-    for tag in tags.texts_from(&[]) {
+    for (tag, _) in tags {
         ctx.reply.bulk(tag);
     }
     Ok(())
@@ -146,9 +150,13 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
 
     search.refresh(&mut ctx.data, &index, &ctx.args[2..]);
     let contents = index.read();
+    let hidden = Hidden::of(&contents);
     words.retain(|(word, fields)| {
         token::should_continue(10 + excluded.len())
-            && share(&contents, word, *fields) == 0.0
+            && contents
+                .words
+                .get(word)
+                .is_none_or(|it| share(&contents, &hidden, it, *fields) == 0.0)
             && !excluded.iter().any(|terms| terms.contains(*word))
     });
     words.truncate(CORRECTED_MAX);
@@ -163,7 +171,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
 
     for (word, fields) in words {
         token::check()?;
-        let near = corrections(&contents, &included, word, fields, distance);
+        let near = corrections(&contents, &hidden, &included, word, fields, distance);
         write_corrections(&mut ctx.reply, word, &near);
     }
     Ok(())
@@ -172,16 +180,17 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
 /// The terms within `distance` edits of `word`, with their scores, best first.
 fn corrections<'a>(
     contents: &'a Contents,
+    hidden: &Hidden,
     included: &[&'a BTreeSet<Vec<u8>>],
     word: &[u8],
     fields: FieldMask,
     distance: usize,
 ) -> Vec<(&'a [u8], f64)> {
     let near_word = || Distance::new(word, distance);
-    let from = |start: &[u8]| contents.words.texts_from(start).map(|term| (term, term));
+    let from = |start: &[u8]| contents.words.terms_from(start);
     let known = near_word().search(|edits| edits.whole, from).map(|(term, _)| term);
-    let known = known.filter(|term| text::is_word(term));
-    let known = known.map(|term| (term, share(contents, term, fields)));
+    let known = known.filter(|term| text::is_word(&term.text));
+    let known = known.map(|term| (&*term.text, share(contents, hidden, term, fields)));
     let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
 
     for &terms in included {
@@ -197,15 +206,9 @@ fn corrections<'a>(
 }
 
 /// The share of the documents that have a term in one of these fields.
-fn share(contents: &Contents, term: &[u8], fields: FieldMask) -> f64 {
-    let Some(Term { postings, .. }) = contents.words.get(term) else { return 0.0 };
-    let count = if contents.text_fields & !fields == 0 {
-        postings.len()
-    } else {
-        let all = postings.iter().take_while(|_| token::should_continue(1));
-        all.filter(|(_, posting)| posting.fields & fields != 0).count()
-    };
-    count as f64 / contents.len().max(1) as f64
+fn share(contents: &Contents, hidden: &Hidden, term: &Term, fields: FieldMask) -> f64 {
+    let count = hidden.visible_with(term, contents.restriction(fields), usize::MAX);
+    count as f64 / (contents.len() - hidden.count).max(1) as f64
 }
 
 fn write_corrections(reply: &mut Reply<'_>, word: &[u8], near: &[(&[u8], f64)]) {

@@ -37,6 +37,8 @@ pub(super) struct Matcher<'a> {
     pub(super) id: DocId,
     /// An upper bound for the number of matches.
     pub(super) estimate: usize,
+    /// An upper bound that follows from the statistics alone. It shapes the tree, and so the scores.
+    pub(super) bound: usize,
     /// The cursor's type, for FT.PROFILE. `matches` and `time_ns` hold its match count and seek
     /// time.
     pub(super) name: &'static str,
@@ -119,7 +121,16 @@ fn pop_before(heap: &mut BinaryHeap<Reverse<(DocId, u32)>>, id: DocId) -> Option
 
 impl<'a> Matcher<'a> {
     pub(super) fn new(kind: Kind<'a>, estimate: usize) -> Self {
-        Self { kind, weight: 1.0, id: 0, estimate, name: "", matches: 0, time_ns: 0 }
+        Self {
+            kind,
+            weight: 1.0,
+            id: 0,
+            estimate,
+            bound: usize::MAX,
+            name: "",
+            matches: 0,
+            time_ns: 0,
+        }
     }
 
     /// The number of matches, if the estimate is exact.

@@ -1,8 +1,8 @@
 //! The query language: from text to ranked documents.
 //!
 //! `parse` builds the tree of this file, with fields and parameters resolved, and words expanded to
-//! their stems, sounds and synonyms. The tree does not depend on an index's data. `plan` turns it into
-//! a tree of cursors over one index (`matcher`), `score` rates each match, and `run` passes on the
+//! their stems, sounds and synonyms. The tree does not depend on an index's data. `statistics` counts its
+//! terms, `plan` turns it into a tree of cursors over one index (`matcher`), `score` rates each match, and `run` passes on the
 //! wanted ones: the best (`rank`), or the nearest to a vector (`nearest`).
 
 pub(crate) mod explain;
@@ -15,6 +15,7 @@ pub(crate) mod profile;
 mod rank;
 pub(crate) mod run;
 pub(crate) mod score;
+pub(crate) mod statistics;
 
 use std::ops::Bound;
 
@@ -157,17 +158,19 @@ impl Pattern {
 }
 
 impl Node {
+    pub(crate) fn children(&self) -> &[Self] {
+        match &self.clause {
+            Clause::And(children, _) | Clause::Or(children) => children,
+            Clause::Not(child) | Clause::Optional(child) => std::slice::from_ref(child),
+            _ => &[],
+        }
+    }
+
     /// Visits this node and all below it, except negated ones.
     pub(crate) fn each_wanted<'a>(&'a self, visit: &mut impl FnMut(&'a Clause)) {
         visit(&self.clause);
-        match &self.clause {
-            Clause::And(children, _) | Clause::Or(children) => {
-                for child in children {
-                    child.each_wanted(visit);
-                }
-            }
-            Clause::Optional(child) => child.each_wanted(visit),
-            _ => {}
+        if !matches!(self.clause, Clause::Not(_)) {
+            self.children().iter().for_each(|child| child.each_wanted(visit));
         }
     }
 }

@@ -13,13 +13,12 @@ use ochre_types::geohash;
 
 use super::matcher::{Kind, Matcher, Union};
 use super::run::{IndexView, Wanted};
-use super::{Clause, Node, Pattern, Query, profile};
+use super::statistics::{Counted, Statistics, leaves};
+use super::{Clause, Node, Query, profile};
 use crate::column::{Cell, ordered};
 use crate::contents::DocId;
-use crate::dictionary::{Dictionary, Term};
-use crate::fuzzy::Distance;
+use crate::dictionary::Dictionary;
 use crate::schema::FieldMask;
-use crate::text;
 
 /// A range that matches more than 1/`SCAN_SHARE` of the documents is found by a scan of its column.
 const SCAN_SHARE: usize = 16;
@@ -27,80 +26,91 @@ const SCAN_SHARE: usize = 16;
 const LISTED_MIN: usize = 64;
 /// A little less than the length of one degree of latitude, in meters.
 const DEGREE: f64 = 111_000.0;
-/// Maximum number of terms and tags that one query reads.
-const READERS_MAX: usize = 100_000;
 
 pub(super) struct Planner<'a> {
     index: IndexView<'a>,
     wanted: &'a Wanted,
     /// For each name that the query yields, the distance of each document.
     pub(super) distances: Vec<HashMap<DocId, f64>>,
-    /// A pattern fits more words than a query may use.
-    pub(super) is_cut_short: bool,
-    readers: usize,
+    statistics: &'a Statistics,
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(index: IndexView<'a>, query: &Query, wanted: &'a Wanted) -> Self {
+    pub(super) fn new(
+        index: IndexView<'a>,
+        query: &Query,
+        wanted: &'a Wanted,
+        statistics: &'a Statistics,
+    ) -> Self {
         let distances = vec![HashMap::new(); query.yields.len()];
-        Self { index, wanted, distances, is_cut_short: false, readers: 0 }
+        Self { index, wanted, distances, statistics }
     }
 
-    /// The cursors for a node. They will be asked about `probes` ids at most.
-    pub(super) fn plan(&mut self, node: &'a Node, probes: usize) -> Matcher<'a> {
+    /// The cursors for a node whose first leaf has the number `leaf`. They will be asked about `probes`
+    /// ids at most.
+    pub(super) fn plan(&mut self, node: &'a Node, leaf: usize, probes: usize) -> Matcher<'a> {
         let contents = self.index.contents;
         let count = contents.len();
         let end = count as DocId + 1;
+        let terms = |dictionary: &'a Dictionary, fields| {
+            let planner = &*self;
+            self.statistics
+                .terms_of(node, leaf)
+                .iter()
+                .map(move |it| planner.term(dictionary, it, fields))
+        };
+
         let mut matcher = match &node.clause {
-            Clause::Nothing => ids(Vec::new(), 0),
-            Clause::All => Matcher::new(Kind::All(end), count),
-            Clause::Term { text, fields, .. } => match contents.words.get(text) {
-                Some(term) => self.term(term, *fields),
-                None => ids(Vec::new(), 0),
-            },
-            Clause::Words(pattern, fields) => {
-                // A fuzzy word also finds its stem, which is one character away.
-                let accepts: fn(&[u8]) -> bool = match pattern {
-                    Pattern::Fuzzy(..) => {
-                        |term| text::is_word(term) || term.first() == Some(&text::STEM)
-                    }
-                    _ => text::is_word,
-                };
-                let mut found = Vec::new();
-                self.expand(&contents.words, pattern, *fields, accepts, &mut found);
-                any(found, true)
+            Clause::Term { fields, .. } => {
+                terms(&contents.words, *fields).next().unwrap_or_else(nothing)
             }
-            Clause::Tags(field, patterns) => {
-                let mut found = Vec::new();
-                if let Some(tags) = &contents.columns[*field].tags {
-                    for pattern in patterns.iter().take_while(|_| token::should_continue(10)) {
-                        self.expand(tags, pattern, FieldMask::MAX, |_| true, &mut found);
-                    }
-                }
-                if found.len() == 1 { found.remove(0) } else { any(found, false) }
+            Clause::Words(_, fields) => any(terms(&contents.words, *fields).collect(), true),
+            Clause::Tags(field, _) => {
+                let tags = contents.columns[*field].tags.iter();
+                union(tags.flat_map(|tags| terms(tags, FieldMask::MAX)).collect())
             }
             Clause::Or(children) => {
-                let mut children =
-                    Vec::from_iter(children.iter().map(|it| self.plan(it, usize::MAX)));
-                children.retain(|child| child.estimate > 0);
-                if children.len() == 1 { children.remove(0) } else { any(children, false) }
+                let children =
+                    numbered(children, leaf).map(|(it, leaf)| self.plan(it, leaf, usize::MAX));
+                union(children.filter(|child| child.bound > 0).collect())
             }
-            Clause::And(children, _) if children.len() == 1 => self.plan(&children[0], probes),
+            Clause::And(children, _) if children.len() == 1 => {
+                self.plan(&children[0], leaf, probes)
+            }
             Clause::And(children, window) => {
-                let mut children = self.plan_all(children);
+                let mut children = self.plan_all(children, leaf);
                 let estimate = children.iter().map(|child| child.estimate).min().unwrap_or(0);
+                let bound = children.iter().map(|child| child.bound).min().unwrap_or(0);
                 // The rarest child leads, unless the words must keep their order.
                 if !window.in_order {
-                    children.sort_by_key(|child| child.estimate);
+                    children.sort_by_key(|child| child.bound);
                 }
-                Matcher::new(Kind::And(children, *window), estimate)
+                Matcher { bound, ..Matcher::new(Kind::And(children, *window), estimate) }
             }
             Clause::Not(child) => {
-                Matcher::new(Kind::Not(Box::new(self.plan(child, probes)), end), count)
+                Matcher::new(Kind::Not(Box::new(self.plan(child, leaf, probes)), end), count)
             }
             Clause::Optional(child) => {
-                Matcher::new(Kind::Optional(Box::new(self.plan(child, probes)), end), count)
+                Matcher::new(Kind::Optional(Box::new(self.plan(child, leaf, probes)), end), count)
             }
+            condition => self.condition(condition, probes),
+        };
+
+        matcher.weight *= node.weight;
+        if matcher.name.is_empty() {
+            matcher.name = profile::name(&node.clause);
+        }
+        matcher
+    }
+
+    /// The cursor for a clause without words, tags or children.
+    fn condition(&mut self, clause: &'a Clause, probes: usize) -> Matcher<'a> {
+        let contents = self.index.contents;
+        let count = contents.len();
+        let end = count as DocId + 1;
+
+        match clause {
+            Clause::All => Matcher::new(Kind::All(end), count),
             &Clause::Range(field, low, high) => {
                 let column = &contents.columns[field];
                 let test =
@@ -139,24 +149,19 @@ impl<'a> Planner<'a> {
             Clause::Keys(keys) => {
                 ids(keys.iter().filter_map(|key| contents.id_of(key)).collect(), 0)
             }
-        };
-
-        matcher.weight *= node.weight;
-        if matcher.name.is_empty() {
-            matcher.name = profile::name(&node.clause);
+            _ => nothing(),
         }
-        matcher
     }
 
     /// The cursors for the children of an intersection, in their order. Those that know their size
     /// are planned first.
-    fn plan_all(&mut self, children: &'a [Node]) -> Vec<Matcher<'a>> {
-        let mut order = Vec::from_iter(children.iter().enumerate());
-        order.sort_by_key(|(_, child)| !knows_size(child));
+    fn plan_all(&mut self, children: &'a [Node], leaf: usize) -> Vec<Matcher<'a>> {
+        let mut order = Vec::from_iter(numbered(children, leaf).enumerate());
+        order.sort_by_key(|(_, (child, _))| !knows_size(child));
         let mut probes = usize::MAX;
         let mut planned = Vec::with_capacity(children.len());
-        for (at, child) in order {
-            let matcher = self.plan(child, probes);
+        for (at, (child, leaf)) in order {
+            let matcher = self.plan(child, leaf, probes);
             probes = probes.min(matcher.estimate);
             planned.push((at, matcher));
         }
@@ -164,61 +169,21 @@ impl<'a> Planner<'a> {
         planned.into_iter().map(|(_, matcher)| matcher).collect()
     }
 
-    fn term(&self, term: &'a Term, fields: FieldMask) -> Matcher<'a> {
-        let contents = self.index.contents;
-        let count = term.postings.len();
-        let idf = self.wanted.scorer.map_or(0.0, |it| it.idf(contents.len(), count));
-        let fields = (contents.text_fields & !fields != 0 || fields == 0).then_some(fields);
-        Matcher::new(
-            Kind::Term { text: &term.text, reader: term.postings.reader(), fields, idf },
-            count,
-        )
-    }
-
-    /// Appends the cursors of the terms that fit a pattern and pass the test `accepts`.
-    fn expand(
-        &mut self,
+    fn term(
+        &self,
         dictionary: &'a Dictionary,
-        pattern: &Pattern,
+        counted: &Counted,
         fields: FieldMask,
-        accepts: fn(&[u8]) -> bool,
-        out: &mut Vec<Matcher<'a>>,
-    ) {
-        let limits = self.wanted.limits;
-        let room = limits.expansions_max.min(READERS_MAX - self.readers);
-        let mut keep = |texts: &mut dyn Iterator<Item = &[u8]>| {
-            let mut terms =
-                texts.filter(|text| accepts(text)).filter_map(|text| dictionary.get(text));
-            let before = out.len();
-            out.extend(terms.by_ref().take(room).map(|term| self.term(term, fields)));
-            self.readers += out.len() - before;
-            self.is_cut_short |= terms.next().is_some();
+    ) -> Matcher<'a> {
+        let bound = counted.documents;
+        let Some(term) = dictionary.get(&counted.text) else {
+            return Matcher { bound, ..nothing() };
         };
 
-        let mut fits = pattern.tester();
-        let around = match pattern {
-            Pattern::Exact(text) => return keep(&mut std::iter::once(&text[..])),
-            Pattern::Fuzzy(word, max) => {
-                let from = |start: &[u8]| dictionary.texts_from(start).map(|text| (text, text));
-                let near = Distance::new(word, *max).search(|edits| edits.whole, from);
-                return keep(&mut near.map(|(text, _)| text));
-            }
-            Pattern::Prefix(part) | Pattern::Suffix(part) | Pattern::Infix(part)
-                if part.len() < limits.prefix_min =>
-            {
-                return;
-            }
-            Pattern::Suffix(part) | Pattern::Infix(part) => dictionary.texts_around(part),
-            Pattern::Prefix(_) | Pattern::Wildcard(_) => None,
-        };
-        if let Some(candidates) = around {
-            return keep(&mut candidates.into_iter().filter(|text| fits(text)));
-        }
-
-        let head = pattern.head();
-        let is_candidate =
-            |text: &&[u8]| text.starts_with(head) && token::should_continue(1 + text.len());
-        keep(&mut dictionary.texts_from(head).take_while(is_candidate).filter(|text| fits(text)));
+        let idf = self.wanted.scorer.map_or(0.0, |it| it.idf(self.statistics.documents, bound));
+        let fields = self.index.contents.restriction(fields);
+        let kind = Kind::Term { text: &term.text, reader: term.postings.reader(), fields, idf };
+        Matcher { bound, ..Matcher::new(kind, term.postings.len()) }
     }
 
     /// The documents with a number or latitude within the bounds, or on them.
@@ -270,6 +235,23 @@ fn knows_size(node: &Node) -> bool {
     }
 }
 
+/// Each child with the number of its first leaf.
+fn numbered(children: &[Node], mut next: usize) -> impl Iterator<Item = (&Node, usize)> {
+    children.iter().map(move |child| {
+        let first = next;
+        next += leaves(child);
+        (child, first)
+    })
+}
+
+fn nothing<'a>() -> Matcher<'a> {
+    Matcher { bound: 0, ..ids(Vec::new(), 0) }
+}
+
+fn union(mut children: Vec<Matcher<'_>>) -> Matcher<'_> {
+    if children.len() == 1 { children.remove(0) } else { any(children, false) }
+}
+
 fn ids<'a>(mut ids: Vec<DocId>, frequency: u32) -> Matcher<'a> {
     ids.sort_unstable();
     ids.dedup();
@@ -279,5 +261,6 @@ fn ids<'a>(mut ids: Vec<DocId>, frequency: u32) -> Matcher<'a> {
 
 fn any(children: Vec<Matcher<'_>>, counts_first: bool) -> Matcher<'_> {
     let estimate = children.iter().map(|child| child.estimate).sum();
-    Matcher::new(Kind::Or(Union::new(children, counts_first)), estimate)
+    let bound = children.iter().map(|child| child.bound).fold(0, usize::saturating_add);
+    Matcher { bound, ..Matcher::new(Kind::Or(Union::new(children, counts_first)), estimate) }
 }

@@ -17,9 +17,11 @@ use super::plan::Planner;
 use super::profile::{Part, Profile};
 use super::rank::{Best, Match, SortKey};
 use super::score::{Explanation, Rating, Scorer};
+use super::statistics::Statistics;
 use super::{Clause, Near, Query};
 use crate::column::{Cell, ordered};
 use crate::contents::{Contents, DocId, END};
+use crate::hidden::Hidden;
 use crate::queue::Place;
 use crate::schema::{Kind, Schema};
 use crate::value::Value;
@@ -73,6 +75,7 @@ impl Page {
 pub(crate) struct IndexView<'a> {
     pub(crate) schema: &'a Schema,
     pub(crate) contents: &'a Contents,
+    pub(crate) hidden: &'a Hidden,
     /// Documents that have expired by this time are left out.
     pub(crate) now: Millis,
     /// The index has all writes up to this goal.
@@ -83,6 +86,11 @@ impl IndexView<'_> {
     #[inline]
     pub(super) fn is_live(self, id: DocId) -> bool {
         !self.contents.expiry(id).is_some_and(|at| has_expired(at, self.now))
+            && !self.hidden.contains(id)
+    }
+
+    fn are_all_live(self) -> bool {
+        self.hidden.count == 0 && !self.contents.has_expired(self.now)
     }
 }
 
@@ -182,10 +190,10 @@ pub(crate) fn run(
 ) -> Found {
     let began_ns = timer.measures.then(timer.clock);
     let deadline = (timeout_ms > 0).then(|| Deadline::after_ms(timeout_ms));
-    let mut planner = Planner::new(index, query, wanted);
-    let mut root = planner.plan(&query.root, usize::MAX);
-    let is_cut_short = planner.is_cut_short;
-    let mut run = Run { index, query, wanted, timer, distances: planner.distances };
+    let statistics = &Statistics::count(index, query, wanted.limits).finish(wanted.limits);
+    let mut planner = Planner::new(index, query, wanted, statistics);
+    let mut root = planner.plan(&query.root, 0, usize::MAX);
+    let mut run = Run { index, query, wanted, statistics, timer, distances: planner.distances };
     let (total, ranked) = match &query.knn {
         Some((count, near)) => run.nearest(&mut root, *count, near),
         None => run.search(&mut root, sink),
@@ -211,7 +219,7 @@ pub(crate) fn run(
     let warning = if is_late {
         Some(TIMED_OUT)
     } else {
-        is_cut_short.then_some("Max prefix expansions limit was reached")
+        statistics.is_cut_short.then_some("Max prefix expansions limit was reached")
     };
     Found { total, hits: Vec::new(), warning }
 }
@@ -220,6 +228,7 @@ struct Run<'a> {
     index: IndexView<'a>,
     query: &'a Query,
     wanted: &'a Wanted,
+    statistics: &'a Statistics,
     timer: &'a Timer<'a>,
     /// For each name that the query yields, the distance of each document.
     distances: Vec<HashMap<DocId, f64>>,
@@ -257,7 +266,7 @@ impl<'a> Run<'a> {
     fn known_total(&self, root: &Matcher<'_>) -> Option<usize> {
         let IndexView { contents, now, .. } = self.index;
         match self.query.root.clause {
-            _ if self.timer.measures => None,
+            _ if self.timer.measures || self.index.hidden.count > 0 => None,
             Clause::All => Some(contents.len() - contents.expired(now)),
             _ => root.exact_count().filter(|_| !contents.has_expired(now)),
         }
@@ -270,9 +279,9 @@ impl<'a> Run<'a> {
         root: &mut Matcher<'_>,
         mut visit: impl FnMut(&Matcher<'_>) -> ControlFlow<()>,
     ) {
-        let has_expired = self.index.contents.has_expired(self.index.now);
+        let are_all_live = self.index.are_all_live();
         while root.seek(root.id + 1, self.timer) != END && token::should_continue(1) {
-            if (!has_expired || self.index.is_live(root.id)) && visit(root).is_break() {
+            if (are_all_live || self.index.is_live(root.id)) && visit(root).is_break() {
                 return;
             }
         }
@@ -280,7 +289,7 @@ impl<'a> Run<'a> {
 
     fn rating(&self) -> Option<Rating<'a>> {
         let contents = self.index.contents;
-        let average_len = contents.average_len();
+        let average_len = self.statistics.average_len();
         Some(Rating {
             scorer: self.wanted.scorer?,
             contents,
@@ -428,8 +437,11 @@ impl<'a> Run<'a> {
     fn match_again(&self, mut ids: Vec<DocId>, mut visit: impl FnMut(&Matcher<'_>)) {
         // A matcher only moves forward.
         ids.sort_unstable();
-        let mut root =
-            Planner::new(self.index, self.query, self.wanted).plan(&self.query.root, ids.len());
+        let mut root = Planner::new(self.index, self.query, self.wanted, self.statistics).plan(
+            &self.query.root,
+            0,
+            ids.len(),
+        );
         for id in ids {
             if root.probe(id, self.timer) == id {
                 visit(&root);
