@@ -120,8 +120,7 @@ impl Ord for Value {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
-            // Adding 0 makes -0 equal to 0.
-            (Self::Number(a), Self::Number(b)) => (a + 0.0).total_cmp(&(b + 0.0)),
+            (Self::Number(a), Self::Number(b)) => compare_numbers(*a, *b),
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
             (Self::Array(a), Self::Array(b)) => a.cmp(b),
             (Self::Matches(a), Self::Matches(b)) => (&a.first, &a.shown).cmp(&(&b.first, &b.shown)),
@@ -143,6 +142,12 @@ impl PartialEq for Value {
 }
 
 impl Eq for Value {}
+
+/// The order of numbers. -0 equals 0, and a NaN of either sign comes last.
+#[inline]
+pub(crate) fn compare_numbers(a: f64, b: f64) -> Ordering {
+    a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
+}
 
 /// Formats a number: an integer in full, other numbers with 12 digits.
 pub(crate) fn number_text(x: f64) -> String {

@@ -28,7 +28,7 @@ use crate::commands::options::{self, allow_timeout};
 use crate::commands::results;
 use crate::hits::{CHUNK, Request};
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Hit, Matched, Page, TIMED_OUT};
+use crate::query::run::{Found, Hit, Matched, Page, Stored, TIMED_OUT};
 use crate::schema::Selector;
 use crate::source::Source;
 use crate::value::Value;
@@ -252,8 +252,10 @@ impl Pipeline {
         is_paged: bool,
     ) -> Result {
         self.request.wanted.counts = counts;
-        // While a cursor is open, any number of the results may lose their documents.
-        if !(is_paged && self.reads_documents()) {
+        if let Some((_, near)) = &self.request.query.knn {
+            self.request.wanted.order = near.yields.map(|at| (Stored::Distance(at), false));
+        } else if !(is_paged && self.reads_documents()) {
+            // While a cursor is open, any number of the results may lose their documents.
             self.narrow_query();
         }
 

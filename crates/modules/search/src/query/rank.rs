@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 
 use crate::contents::{Contents, DocId};
+use crate::value::compare_numbers;
 
 /// The value that a match is sorted by. The order of the kinds is that of [`crate::value::Value`].
 #[derive(Debug, Clone, Copy)]
@@ -46,8 +47,7 @@ impl Order<'_> {
     fn compare(self, a: &Match<'_>, b: &Match<'_>) -> Ordering {
         let directed = |order: Ordering| if self.is_descending { order.reverse() } else { order };
         let by_key = match (a.key, b.key) {
-            // Adding 0 makes -0 equal to 0.
-            (SortKey::Number(a), SortKey::Number(b)) => directed((a + 0.0).total_cmp(&(b + 0.0))),
+            (SortKey::Number(a), SortKey::Number(b)) => directed(compare_numbers(a, b)),
             (SortKey::Text(a), SortKey::Text(b)) => directed(a.cmp(b)),
             (SortKey::Absent, SortKey::Absent) => Ordering::Equal,
             (SortKey::Absent, _) => Ordering::Greater,
