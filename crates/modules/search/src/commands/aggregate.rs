@@ -89,11 +89,13 @@ fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
     let held = |ctx: &mut Ctx<'_>| memory::of_thread() - ctx.reply.allocated() as i64;
     let before = held(ctx);
     cursor.pipeline.advance(&mut ctx.data, cursor.paging.count)?;
+    // Clients take a full page for a sign that the cursor is still open.
+    let is_full = cursor.pipeline.counts().1 >= cursor.paging.count;
     ctx.reply.array(2);
     cursor.pipeline.write(&mut ctx.reply, cursor.paging.count, 0);
     token::check()?;
     cursor.size.set(cursor.size.bytes().saturating_add_signed((held(ctx) - before) as isize));
-    if cursor.pipeline.is_done() {
+    if cursor.pipeline.is_done() && !is_full {
         ctx.reply.integer(0);
         return Ok(());
     }

@@ -157,7 +157,7 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
                 .words
                 .get(word)
                 .is_none_or(|it| share(&contents, &hidden, it, *fields) == 0.0)
-            && !excluded.iter().any(|terms| terms.contains(*word))
+            && !excluded.iter().any(|terms| near_in(terms, word, 0).next().is_some())
     });
     words.truncate(CORRECTED_MAX);
 
@@ -193,16 +193,24 @@ fn corrections<'a>(
     let known = known.map(|term| (&*term.text, share(contents, hidden, term, fields)));
     let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
 
-    for &terms in included {
-        let from = |start: &[u8]| terms.range(start.to_vec()..).map(|term| (&term[..], term));
-        for (term, _) in near_word().search(|edits| edits.whole, from) {
-            near.entry(term).or_insert(0.0);
-        }
+    for term in included.iter().flat_map(|terms| near_in(terms, word, distance)) {
+        near.entry(term).or_insert(0.0);
     }
 
     let mut near = Vec::from_iter(near);
     near.sort_by(|a, b| b.1.total_cmp(&a.1));
     near
+}
+
+/// The terms of a dictionary within `distance` edits of a word, whatever their case. O(all terms).
+fn near_in<'a>(
+    terms: &'a Dictionary,
+    word: &[u8],
+    distance: usize,
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let mut distance = Distance::new(word, distance);
+    let terms = terms.iter().map(Vec::as_slice).take_while(|it| token::should_continue(it.len()));
+    terms.filter(move |term| distance.to(&text::lower(term)).whole.is_some())
 }
 
 /// The share of the documents that have a term in one of these fields.

@@ -19,7 +19,7 @@ pub(crate) mod statistics;
 
 use std::ops::Bound;
 
-use ochre_base::glob::{self, Case};
+use ochre_base::token;
 use ochre_types::geohash::Position;
 
 pub(crate) use self::field::{circle, range_bound};
@@ -149,12 +149,38 @@ impl Pattern {
             Self::Prefix(text) => term.starts_with(text),
             Self::Suffix(text) => term.ends_with(text),
             Self::Infix(text) => term.windows(text.len().max(1)).any(|part| part == text),
-            Self::Wildcard(glob) => glob::matches(glob, term, Case::Sensitive),
+            Self::Wildcard(glob) => fits_glob(glob, term),
             Self::Fuzzy(..) => {
                 distance.as_mut().is_some_and(|distance| distance.to(term).whole.is_some())
             }
         }
     }
+}
+
+/// Whether a text fits a glob. Unlike in KEYS, `?` stands for a character, and brackets mean nothing.
+fn fits_glob(mut glob: &[u8], mut text: &[u8]) -> bool {
+    fn after_character(text: &[u8]) -> &[u8] {
+        &text[1 + text[1..].iter().take(3).take_while(|byte| **byte >> 6 == 0b10).count()..]
+    }
+
+    // The glob behind the last star, and the text that this star has not taken.
+    let mut retry: Option<(&[u8], &[u8])> = None;
+    while token::should_continue(1) {
+        (glob, text) = match (glob, text) {
+            ([b'*', rest @ ..], _) => *retry.insert((rest, text)),
+            (_, []) => return glob.is_empty(),
+            ([b'?', rest @ ..], _) => (rest, after_character(text)),
+            ([b'\\', byte, rest @ ..], [next, more @ ..]) if byte == next => (rest, more),
+            ([byte, rest @ ..], [next, more @ ..]) if byte == next && *byte != b'\\' => {
+                (rest, more)
+            }
+            _ => match retry {
+                Some((rest, untaken)) => *retry.insert((rest, after_character(untaken))),
+                None => return false,
+            },
+        };
+    }
+    false
 }
 
 impl Node {

@@ -25,7 +25,7 @@ use crate::words::{error, shown};
 
 const TEXT_MAX: usize = 1 << 20;
 const DEPTH_MAX: usize = 64;
-const NODES_MAX: usize = 4096;
+const NODES_MAX: usize = 65_536;
 
 /// The schema and the options under which a query is parsed.
 #[derive(Debug, Clone, Copy)]
@@ -210,11 +210,7 @@ impl<'a> Parser<'a> {
             glob = self.parameter()?.map_or(glob, |[_, value]| value);
             self.at = end;
         }
-        // Brackets are plain characters here.
-        let pieces = fold(glob);
-        Ok(Some(Pattern::Wildcard(
-            Vec::from_iter(pieces.split(|byte| *byte == b'[')).join(&b"\\["[..]),
-        )))
+        Ok(Some(Pattern::Wildcard(fold(glob))))
     }
 
     /// Creates a query node, and counts it against the limit on nodes.
