@@ -36,9 +36,6 @@ const SELECTED_MAX: usize = 50;
 const SELECTED_ENDS: &[&str] =
     &["filter", "count", "aggregation", "groupby", "reduce", "filter_by_ts", "filter_by_value"];
 
-/// Candidates of each matcher that are counted in a shard, to find the most selective one.
-const CANDIDATES_COUNTED: usize = 64;
-
 /// A matching series, with what the command took from it.
 struct Found<T> {
     name: Vec<u8>,
@@ -57,7 +54,7 @@ fn find<T>(
     take: impl Fn(&Series) -> T,
 ) -> Result<Vec<Found<T>>> {
     let filter = Filter::parse(expressions).ok_or_else(|| error("failed parsing labels"))?;
-    let matchers = filter.matchers();
+    let mut matchers = filter.matchers();
     if matchers.is_empty() {
         return Err(error("please provide at least one matcher"));
     }
@@ -69,7 +66,7 @@ fn find<T>(
         token::spend(expressions.len())?;
         data.with_shard(id, |shard| {
             let db = shard.db(db);
-            for name in candidates(db, &matchers) {
+            for name in candidates(db, &mut matchers) {
                 if let Some(series) = live_series(db, name, env.expiry_now)
                     && filter.accepts(&series.labels)
                     && env.hidden.is_none_or(|hidden| !hidden.contains(slot_of(name)))
@@ -91,11 +88,16 @@ fn find<T>(
     Ok(found)
 }
 
-/// The keys that the most selective matcher leads to, each one once.
-fn candidates<'d>(db: &'d Db, matchers: &[Vec<u64>]) -> Vec<&'d [u8]> {
+/// The keys that the most selective matcher leads to, each one once. That matcher moves to the front,
+/// so most shards need one lookup.
+fn candidates<'d>(db: &'d Db, matchers: &mut [Vec<u64>]) -> Vec<&'d [u8]> {
     let listed = |at: usize| matchers[at].iter().flat_map(|hash| db.labelled(*hash));
-    let best = (0..matchers.len()).min_by_key(|at| listed(*at).take(CANDIDATES_COUNTED).count());
-    let mut names = Vec::from_iter(best.into_iter().flat_map(listed));
+    let ends_within =
+        |count: usize| (0..matchers.len()).find(|at| listed(*at).nth(count).is_none());
+    let best = (0..usize::BITS).find_map(|bit| ends_within((1 << bit) - 1)).unwrap_or(0);
+
+    let mut names = Vec::from_iter(listed(best));
+    matchers.swap(0, best);
     names.sort_unstable();
     names.dedup();
     names
