@@ -307,7 +307,9 @@ fn run_data<'a>(
     let mut detached = None;
     let mut long_since_ns = None;
     if detach::is_long(cx, &locked, row, args, keys) {
-        detach::check_turn(cx, keys, true)?;
+        if !services::may_overtake(cx, row) {
+            detach::check_turn(cx, keys, true)?;
+        }
         if !cx.session.was_overestimated || cx.worker.all_are_slow {
             detach::request_hand_off(engine, cx.worker);
         }
