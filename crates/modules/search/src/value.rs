@@ -1,6 +1,7 @@
 //! The values that queries sort by, compute with and return.
 
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use ochre_base::num::parse_f64;
@@ -136,12 +137,30 @@ impl PartialOrd for Value {
 }
 
 impl PartialEq for Value {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
+        match (self, other) {
+            (Self::Text(a), Self::Text(b)) => Arc::ptr_eq(a, b) || a == b,
+            _ => self.cmp(other).is_eq(),
+        }
     }
 }
 
 impl Eq for Value {}
+
+impl Hash for Value {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self {
+            // Adding 0 makes -0 equal to 0.
+            Self::Number(x) if !x.is_nan() => state.write_u64((x + 0.0).to_bits()),
+            Self::Missing | Self::Null | Self::Number(_) => state.write_u8(0),
+            Self::Text(text) => state.write(text),
+            Self::Array(items) => items.hash(state),
+            Self::Matches(matches) => state.write(&matches.shown),
+        }
+    }
+}
 
 /// The order of numbers. -0 equals 0, and a NaN of either sign comes last.
 #[inline]

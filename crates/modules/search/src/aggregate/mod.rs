@@ -14,10 +14,12 @@ mod functions;
 pub(crate) mod parse;
 mod reduce;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasherDefault;
 use std::ops::ControlFlow;
 
 use ochre_base::compat::Compat;
+use ochre_base::key_hasher::KeyHasher;
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
 use ochre_command::{Ctx, Data, Reply};
@@ -92,7 +94,7 @@ struct Arrange {
 struct Group {
     keys: Vec<usize>,
     reducers: Vec<Reducer>,
-    groups: BTreeMap<Vec<Value>, Vec<State>>,
+    groups: HashMap<Vec<Value>, Vec<State>, BuildHasherDefault<KeyHasher>>,
 }
 
 impl Arrange {
@@ -406,7 +408,9 @@ impl Pipeline {
                 Step::Group(Group { reducers, groups, .. }) => {
                     self.total = groups.len();
                     self.flow.dropped = 0;
-                    for (mut values, states) in std::mem::take(groups) {
+                    let mut groups = Vec::from_iter(std::mem::take(groups));
+                    groups.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+                    for (mut values, states) in groups {
                         token::spend(10 * reducers.len())?;
                         values.extend(
                             reducers.iter().zip(states).map(|(it, state)| it.finish(state, compat)),

@@ -341,7 +341,8 @@ impl Builder<'_> {
     }
 
     fn group(&mut self, names: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<Step> {
-        let mut group = Group { keys: Vec::new(), reducers: Vec::new(), groups: [].into() };
+        let mut group =
+            Group { keys: Vec::new(), reducers: Vec::new(), groups: Default::default() };
         let mut outputs = Vec::new();
         for name in names {
             let Some(name) = name.strip_prefix(b"@") else {
