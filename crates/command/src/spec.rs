@@ -630,6 +630,11 @@ impl CommandSpec {
 
     /// The command's ACL categories, both implied and explicit.
     pub fn categories(&self) -> Categories {
+        // In Redis 8, the categories of search commands do not follow from their flags.
+        if self.module_category() == Categories::SEARCH {
+            return self.extra | Categories::SEARCH;
+        }
+
         let flags = self.flags;
         let mut all = self.extra;
 

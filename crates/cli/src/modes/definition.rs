@@ -14,6 +14,11 @@ pub(super) fn index_problem(info: &Value) -> Option<String> {
     ochre_search::check_definition(&words).err().map(|why| why.to_string())
 }
 
+/// Whether the index that `info` describes has compressed vectors.
+pub(super) fn compresses_vectors(info: &Value) -> bool {
+    arguments(info).windows(2).any(|pair| pair[0] == "COMPRESSION" && pair[1] != "NO_COMPRESSION")
+}
+
 /// The arguments of FT.CREATE after the index's name. `info` is a reply in RESP2.
 fn arguments(info: &Value) -> Vec<String> {
     let list = |name| field(info, name).and_then(Value::items).unwrap_or_default();
@@ -24,8 +29,8 @@ fn arguments(info: &Value) -> Vec<String> {
                 words.extend(counted("PREFIX", value.items().unwrap_or_default()));
                 continue;
             }
-            // Redis 8 always shows this option. Its default changes nothing.
-            "indexes_all" if string(value) == "false" => continue,
+            // This option changes nothing in Ochre.
+            "indexes_all" => continue,
             "key_type" => "ON".to_owned(),
             name => name.trim_start_matches("default_").to_uppercase(),
         };

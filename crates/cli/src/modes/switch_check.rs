@@ -162,6 +162,14 @@ fn indexes(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
         if let Some(why) = index_problem(&info) {
             findings.problems.insert(format!("The index {} cannot be loaded: {why}", string(name)));
         }
+
+        #[cfg(feature = "search")]
+        if super::definition::compresses_vectors(&info) {
+            findings.notes.insert(format!(
+                "The index {} will need more memory: Ochre ignores COMPRESSION and REDUCE.",
+                string(name)
+            ));
+        }
     }
     Ok(())
 }

@@ -241,6 +241,8 @@ impl Loader<'_> {
             }
             (b"sentinel", _) => Err("sentinel directive while not in sentinel mode".into()),
             (name, [_]) if RETIRED.iter().any(|r| r.as_bytes() == name) => Ok(()),
+            // RediSearch has internal settings with this prefix, and its CONFIG REWRITE writes them.
+            (name, [_]) if name.starts_with(b"search-_") => Ok(()),
             (name, values) => match find(name) {
                 Some((_, id)) => self.directive(id, values),
                 None => Err(BAD_DIRECTIVE.into()),

@@ -21,7 +21,8 @@ const fn tuning(name: &'static str, kind: Kind, default: &'static str) -> Direct
 
 /// A directive that would change which documents a query finds.
 const fn analysis(name: &'static str, kind: Kind, default: &'static str) -> Directive {
-    row(name, kind, default, "Changes how text is indexed.").later("another analysis of text")
+    row(name, kind, default, "Changes how text is indexed or scored.")
+        .inert("the default applies, so results may differ from those of Redis")
 }
 
 pub(super) const ROWS: &[Directive] = &[
@@ -33,7 +34,7 @@ pub(super) const ROWS: &[Directive] = &[
     ),
     row(
         "search-on-timeout",
-        Kind::Choice(&[("return", 0), ("fail", 1)]),
+        Kind::Choice(&[("return", 0), ("fail", 1), ("return-strict", 2), ("return_strict", 3)]),
         "return",
         "Whether a query that times out returns partial results or an error.",
     ),
@@ -70,24 +71,38 @@ pub(super) const ROWS: &[Directive] = &[
         "300000",
         "Maximum idle time of an aggregation cursor.",
     )
-    .later("other limits for cursors"),
+    .inert("a cursor may be idle for five minutes at most"),
+    tuning("search-bg-index-sleep-duration-us", ANY, "1"),
     tuning("search-bg-index-sleep-gap", ANY, "100"),
+    tuning("search-conn-per-shard", ANY, "0"),
+    tuning("search-connect-timeout", ANY, "10000"),
+    tuning("search-cursor-reply-threshold", ANY, "1"),
+    tuning("search-enable-unstable-features", Kind::Bool, "no"),
+    tuning("search-fork-gc-clean-numeric-empty-nodes", Kind::Bool, "yes"),
     tuning("search-fork-gc-clean-threshold", ANY, "100"),
     tuning("search-fork-gc-retry-interval", ANY, "5"),
     tuning("search-fork-gc-run-interval", ANY, "30"),
     tuning("search-fork-gc-sleep-before-exit", ANY, "0"),
     tuning("search-gc-scan-size", ANY, "100"),
     tuning("search-index-cursor-limit", ANY, "128"),
+    tuning("search-indexer-yield-every-ops", ANY, "1000"),
+    tuning("search-io-threads", ANY, "1"),
     tuning("search-max-doctablesize", ANY, "1000000"),
     tuning("search-min-operation-workers", ANY, "4"),
     tuning("search-no-gc", Kind::Bool, "no"),
     tuning("search-no-mem-pools", Kind::Bool, "no"),
+    tuning("search-on-oom", Kind::Text, "return"),
     tuning("search-partial-indexed-docs", Kind::Bool, "no"),
     tuning("search-raw-docid-encoding", Kind::Bool, "no"),
+    tuning("search-threads", ANY, "20"),
     tuning("search-tiered-hnsw-buffer-limit", ANY, "1024"),
+    tuning("search-topology-validation-timeout", ANY, "30000"),
     tuning("search-union-iterator-heap", ANY, "20"),
     tuning("search-vss-max-resize", ANY, "0"),
     tuning("search-workers", ANY, "0"),
+    tuning("search-workers-priority-bias-threshold", ANY, "1"),
+    analysis("search-bm25std-tanh-factor", ANY, "4"),
+    analysis("search-default-scorer", Kind::Text, "BM25STD"),
     analysis("search-ext-load", Kind::Text, ""),
     analysis("search-friso-ini", Kind::Text, ""),
     analysis("search-min-phonetic-term-len", ANY, "3"),

@@ -2,7 +2,7 @@
 
 use ochre_command::args::is;
 use ochre_command::outcome::wrong_arity;
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Categories, Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::get_set::SetContext;
 use ochre_config::table::modules::{argument_value, find_argument};
@@ -16,7 +16,7 @@ const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[SessionRow] =
-    &[SessionRow::new("ft.config", -3, FLAGS, Group::Module, run).docs(
+    &[SessionRow::new("ft.config", -3, FLAGS, Group::Module, run).also(Categories::ADMIN).docs(
         "8.0.0",
         "Returns or changes search settings.",
         "O(1)",

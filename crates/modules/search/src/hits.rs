@@ -165,6 +165,7 @@ impl Request {
 
         let wanted = Wanted {
             scorer: None,
+            compat: self.wanted.compat,
             explains: false,
             payload: Vec::new(),
             limits: self.wanted.limits,

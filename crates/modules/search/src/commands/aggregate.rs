@@ -4,7 +4,7 @@ use ochre_base::memory::{self, Uncounted};
 use ochre_base::num::parse_u64;
 use ochre_base::token;
 use ochre_command::outcome::Result;
-use ochre_command::spec::CommandSpec;
+use ochre_command::spec::{Categories, CommandSpec};
 use ochre_command::{Ctx, Cursor};
 
 use super::options::QueryOptions;
@@ -18,7 +18,7 @@ use crate::words::{Words, error, keyword};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    query_spec("ft.aggregate", -3, aggregate).docs(
+    query_spec("ft.aggregate", -3, aggregate).also(Categories::READ.union(Categories::FAST)).docs(
         SINCE,
         "Runs a query, then groups, transforms and sorts its results.",
         "O(N) in the number of matches",
@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
          [SORTBY count property [property ...] [MAX num]] [LIMIT offset num] [WITHCURSOR [COUNT count]] \
          [PARAMS count name value [name value ...]] [DIALECT dialect]",
     ),
-    index_read_spec("ft.cursor", -4, cursor).docs(
+    index_read_spec("ft.cursor", -4, cursor).also(Categories::READ).docs(
         SINCE,
         "Reads the next rows from an aggregation cursor, or deletes the cursor.",
         "O(N) in the number of rows",

@@ -28,95 +28,98 @@ const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]";
 const REPEATABLE: &str = "An idempotent variant that replication uses. For internal use.";
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    catalog_write_spec("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Creates a search index on hashes or JSON documents.",
-        SCANS,
-        CREATE,
-    ),
-    catalog_write_spec("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
-        .with(GROWS)
-        .docs(SINCE, REPEATABLE, SCANS, CREATE),
-    catalog_write_spec("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Adds fields to the schema of an index.",
-        SCANS,
-        ALTER,
-    ),
-    catalog_write_spec("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
-        .with(GROWS)
-        .docs(SINCE, REPEATABLE, SCANS, ALTER),
-    drop_spec("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
-        SINCE,
-        "Drops an index. DD deletes its documents too.",
-        DROPS,
-        "index [DD]",
-    ),
-    drop_spec("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
-        SINCE,
-        REPEATABLE,
-        DROPS,
-        "index [DD]",
-    ),
-    drop_spec("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
-        SINCE,
-        "Drops an index, and deletes its documents.",
-        DROPS,
-        "index [KEEPDOCS]",
-    ),
-    drop_spec("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
-        SINCE,
-        REPEATABLE,
-        DROPS,
-        "index [KEEPDOCS]",
-    ),
-    catalog_write_spec("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails)).with(GROWS).docs(
-        SINCE,
-        "Creates an alias for an index.",
-        "O(1)",
-        "alias index",
-    ),
-    catalog_write_spec("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes))
-        .with(GROWS)
-        .docs(SINCE, REPEATABLE, "O(1)", "alias index"),
-    catalog_write_spec("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
-        SINCE,
-        "Points an alias to an index, and creates the alias if needed.",
-        "O(1)",
-        "alias index",
-    ),
-    catalog_write_spec("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
-        SINCE,
-        "Deletes an index alias.",
-        "O(1)",
-        "alias",
-    ),
-    catalog_write_spec("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
-        .docs(SINCE, REPEATABLE, "O(1)", "alias"),
-    catalog_write_spec("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
-        SINCE,
-        "Adds terms to a synonym group.",
-        SCANS,
-        "index group [SKIPINITIALSCAN] term [term ...]",
-    ),
-    catalog_read_spec("ft.syndump", 2, list_synonyms).docs(
-        SINCE,
-        "Lists the synonym groups of each word.",
-        "O(N)",
-        "index",
-    ),
-    catalog_read_spec("ft.debug", 3, time_left).docs(
-        SINCE,
-        "Returns the time to live of a temporary index, in seconds.",
-        "O(1)",
-        "TTL index",
-    ),
-    catalog_read_spec("ft._list", -1, list).docs(SINCE, "Lists the search indexes.", "O(N)", ""),
-];
+pub(super) const COMMANDS: &[CommandSpec] =
+    &[
+        catalog_write_spec("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
+            SINCE,
+            "Creates a search index on hashes or JSON documents.",
+            SCANS,
+            CREATE,
+        ),
+        catalog_write_spec("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, SCANS, CREATE),
+        catalog_write_spec("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
+            SINCE,
+            "Adds fields to the schema of an index.",
+            SCANS,
+            ALTER,
+        ),
+        catalog_write_spec("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, SCANS, ALTER),
+        drop_spec("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
+            SINCE,
+            "Drops an index. DD deletes its documents too.",
+            DROPS,
+            "index [DD]",
+        ),
+        drop_spec("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
+            SINCE,
+            REPEATABLE,
+            DROPS,
+            "index [DD]",
+        ),
+        drop_spec("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
+            SINCE,
+            "Drops an index, and deletes its documents.",
+            DROPS,
+            "index [KEEPDOCS]",
+        ),
+        drop_spec("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
+            SINCE,
+            REPEATABLE,
+            DROPS,
+            "index [KEEPDOCS]",
+        ),
+        catalog_write_spec("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails))
+            .with(GROWS)
+            .docs(SINCE, "Creates an alias for an index.", "O(1)", "alias index"),
+        catalog_write_spec("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes))
+            .with(GROWS)
+            .docs(SINCE, REPEATABLE, "O(1)", "alias index"),
+        catalog_write_spec("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
+            SINCE,
+            "Points an alias to an index, and creates the alias if needed.",
+            "O(1)",
+            "alias index",
+        ),
+        catalog_write_spec("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
+            SINCE,
+            "Deletes an index alias.",
+            "O(1)",
+            "alias",
+        ),
+        catalog_write_spec("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
+            .docs(SINCE, REPEATABLE, "O(1)", "alias"),
+        catalog_write_spec("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
+            SINCE,
+            "Adds terms to a synonym group.",
+            SCANS,
+            "index group [SKIPINITIALSCAN] term [term ...]",
+        ),
+        catalog_read_spec("ft.syndump", 2, list_synonyms).docs(
+            SINCE,
+            "Lists the synonym groups of each word.",
+            "O(N)",
+            "index",
+        ),
+        catalog_read_spec("ft.debug", 3, time_left)
+            .also(Categories::ADMIN.union(Categories::DANGEROUS))
+            .docs(
+                SINCE,
+                "Returns the time to live of a temporary index, in seconds.",
+                "O(1)",
+                "TTL index",
+            ),
+        catalog_read_spec("ft._list", -1, list)
+            .also(Categories::ADMIN.union(Categories::SLOW))
+            .docs(SINCE, "Lists the search indexes.", "O(N)", ""),
+    ];
 
 const fn drop_spec(name: &'static str, run: ochre_command::spec::Handler) -> CommandSpec {
-    catalog_write_spec(name, -2, run).also(Categories::DANGEROUS)
+    catalog_write_spec(name, -2, run)
+        .also(Categories::DANGEROUS.union(Categories::WRITE).union(Categories::SLOW))
 }
 
 const INDEXES_MAX: usize = 1000;

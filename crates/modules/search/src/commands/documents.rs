@@ -2,7 +2,7 @@
 
 use ochre_command::data::Class;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 
 use super::{SINCE, UNKNOWN, catalog_read_spec, find};
@@ -13,20 +13,17 @@ const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    catalog_read_spec("ft.get", 3, get).keys(&[KeySpec::one(2, READS)]).docs(
-        SINCE,
-        "Returns a document. Use HGETALL instead.",
-        "O(N)",
-        "index key",
-    ),
-    catalog_read_spec("ft.mget", -3, mget).keys(&[KeySpec::range(2, -1, 1, READS)]).docs(
-        SINCE,
-        "Returns documents. Use HGETALL instead.",
-        "O(N)",
-        "index key [key ...]",
-    ),
+    catalog_read_spec("ft.get", 3, get)
+        .keys(&[KeySpec::one(2, READS)])
+        .also(Categories::READ)
+        .docs(SINCE, "Returns a document. Use HGETALL instead.", "O(N)", "index key"),
+    catalog_read_spec("ft.mget", -3, mget)
+        .keys(&[KeySpec::range(2, -1, 1, READS)])
+        .also(Categories::READ)
+        .docs(SINCE, "Returns documents. Use HGETALL instead.", "O(N)", "index key [key ...]"),
     CommandSpec::new("ft.del", -3, Flags::WRITE, Group::Module, del)
         .keys(&[KeySpec::one(2, KeyFlags::RM.union(KeyFlags::DELETE))])
+        .also(Categories::WRITE)
         .docs(SINCE, "Deletes a document. Use DEL instead.", "O(1)", "index key [DD]"),
 ];
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use ochre_base::num::parse_u64;
 use ochre_command::outcome::Result;
-use ochre_command::spec::CommandSpec;
+use ochre_command::spec::{Categories, CommandSpec};
 use ochre_command::{Ctx, Cursor};
 use ochre_vector::index::Metric;
 
@@ -33,15 +33,16 @@ use crate::value::Value;
 use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[query_spec("ft.hybrid", -7, hybrid).docs(
-    "8.4.0",
-    "Combines the results of a text query and a vector query.",
-    "O(N) in the number of matches",
-    "index SEARCH query [SCORER scorer] [YIELD_SCORE_AS name] VSIM field vector \
+pub(super) const COMMANDS: &[CommandSpec] =
+    &[query_spec("ft.hybrid", -7, hybrid).also(Categories::READ).docs(
+        "8.4.0",
+        "Combines the results of a text query and a vector query.",
+        "O(N) in the number of matches",
+        "index SEARCH query [SCORER scorer] [YIELD_SCORE_AS name] VSIM field vector \
      [<KNN | RANGE> count option [option ...]] [FILTER filter] [YIELD_SCORE_AS name] \
      [COMBINE <RRF | LINEAR> count option [option ...]] [LOAD count field [field ...]] \
      [LIMIT offset num] PARAMS count name value [name value ...] [TIMEOUT timeout]",
-)];
+    )];
 
 /// The keywords of the two queries of FT.HYBRID.
 const LISTS: [&str; 2] = ["SEARCH", "VSIM"];

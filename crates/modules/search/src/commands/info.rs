@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use ochre_base::compat::Compat;
 use ochre_base::token::Stop;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
@@ -49,7 +50,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let mut pairs = vec![
         ("index_name", word(&index.name)),
         ("index_options", List(schema.options.iter().map(word).collect())),
-        ("index_definition", definition(schema)),
+        ("index_definition", definition(schema, ctx.data.env.compat)),
         ("attributes", List(schema.fields.iter().map(attribute).collect())),
     ];
     pairs.extend(sizes(schema, &index.read()));
@@ -76,7 +77,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-fn definition(schema: &Schema) -> Item {
+fn definition(schema: &Schema, compat: Compat) -> Item {
     let mut pairs = vec![
         ("key_type", word(if schema.is_json { "JSON" } else { "HASH" })),
         ("prefixes", List(schema.prefixes.iter().map(word).collect())),
@@ -94,6 +95,9 @@ fn definition(schema: &Schema) -> Item {
     pairs.extend(
         schema.payload_field.as_ref().map(|selector| ("payload_field", word(&selector.name))),
     );
+    if compat == Compat::Redis8 {
+        pairs.push(("indexes_all", word(schema.indexes_all.to_string())));
+    }
     Map(pairs)
 }
 
@@ -114,7 +118,7 @@ fn attribute(field: &Field) -> Item {
         Kind::Shape { is_flat } => {
             ("GEOSHAPE", vec![("coord_system", word(if is_flat { "FLAT" } else { "SPHERICAL" }))])
         }
-        Kind::Vector(Vector { algorithm, space, graph, .. }) => {
+        Kind::Vector(Vector { algorithm, space, graph, asks_compression, .. }) => {
             let mut pairs = vec![
                 ("algorithm", word(algorithm)),
                 ("data_type", name_in(&Vector::ELEMENTS, space.element)),
@@ -124,6 +128,9 @@ fn attribute(field: &Field) -> Item {
             pairs.extend(graph.iter().flat_map(|it| {
                 [("M", Count(it.m)), ("ef_construction", Count(it.ef_construction))]
             }));
+            if asks_compression {
+                pairs.push(("compression", word("ignored, as is REDUCE")));
+            }
             ("VECTOR", pairs)
         }
     };

@@ -28,6 +28,7 @@ const PARAMETERS_MAX: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct QueryOptions<'a> {
     pub(crate) settings: ModuleSettings,
+    compat: Compat,
     pub(crate) dialect: u8,
     parameters: &'a [[&'a [u8]; 2]],
     pub(crate) language: Option<Language>,
@@ -49,6 +50,7 @@ impl<'a> QueryOptions<'a> {
         let settings = ctx.data.env.limits.modules;
         Self {
             settings,
+            compat: ctx.data.env.compat,
             dialect: settings.dialect,
             parameters: &[],
             language: None,
@@ -128,6 +130,7 @@ impl<'a> QueryOptions<'a> {
             fields: named
                 .map_or(FieldMask::MAX, |names| names.iter().fold(0, |all, name| all | bit(name))),
             window: self.window,
+            expands_optional: self.compat == Compat::Redis8,
         };
         let mut query = query::parse(text, grammar)?;
         if let Some(keys) = self.keys {
@@ -149,6 +152,7 @@ impl<'a> QueryOptions<'a> {
 
         let wanted = Wanted {
             scorer: is_scored.then_some(self.scorer),
+            compat: self.compat,
             explains: false,
             payload: self.payload.to_vec(),
             limits: Limits { prefix_min, expansions_max },

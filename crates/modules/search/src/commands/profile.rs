@@ -11,7 +11,7 @@
 use ochre_base::compat::Compat;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
-use ochre_command::spec::CommandSpec;
+use ochre_command::spec::{Categories, CommandSpec};
 
 use super::item::Item::{self, Count, List, Map, Real};
 use super::item::{flat, word};
@@ -20,12 +20,13 @@ use crate::query::profile::{Part, Profile};
 use crate::words::{error, keyword};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[query_spec("ft.profile", -5, profile).docs(
-    SINCE,
-    "Runs a query, and reports the time spent in each stage.",
-    "O(N) in the number of matches",
-    "index <SEARCH | AGGREGATE> [LIMITED] QUERY query",
-)];
+pub(super) const COMMANDS: &[CommandSpec] =
+    &[query_spec("ft.profile", -5, profile).also(Categories::READ).docs(
+        SINCE,
+        "Runs a query, and reports the time spent in each stage.",
+        "O(N) in the number of matches",
+        "index <SEARCH | AGGREGATE> [LIMITED] QUERY query",
+    )];
 
 fn profile(ctx: &mut Ctx<'_>) -> Result {
     let is_limited = keyword(ctx.arg(3)) == "LIMITED";

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
-use ochre_command::spec::CommandSpec;
+use ochre_command::spec::{Categories, CommandSpec};
 use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::{self, QueryOptions};
@@ -24,7 +24,7 @@ use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    query_spec("ft.search", -3, |ctx| search(ctx, 2, &mut None)).docs(
+    query_spec("ft.search", -3, |ctx| search(ctx, 2, &mut None)).also(Categories::READ).docs(
         SINCE,
         "Returns the documents that match a query.",
         "O(N) in the number of matches",

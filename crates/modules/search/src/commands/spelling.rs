@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ochre_base::token;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags};
+use ochre_command::spec::{Categories, CommandSpec, Flags};
 use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::QueryOptions;
@@ -29,12 +29,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(N) in the number of terms that begin like a word of the query",
         "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
     ),
-    query_spec("ft.tagvals", 3, tags).docs(
-        SINCE,
-        "Lists the distinct values of a tag field.",
-        "O(N)",
-        "index field",
-    ),
+    query_spec("ft.tagvals", 3, tags)
+        .also(Categories::DANGEROUS.union(Categories::READ).union(Categories::SLOW))
+        .docs(SINCE, "Lists the distinct values of a tag field.", "O(N)", "index field"),
     catalog_write_spec("ft.dictadd", -3, |ctx| {
         edit(ctx, |terms, term| terms.insert(term.to_vec()))
     })

@@ -3,7 +3,7 @@
 use ochre_base::num::parse_f64;
 use ochre_command::data::Class;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Cursor};
 
 use super::{SINCE, catalog_read_spec};
@@ -17,18 +17,22 @@ const WRITES: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("ft.sugadd", -4, Flags::WRITE.union(Flags::DENYOOM), Group::Module, add)
         .keys(WRITES)
+        .also(Categories::WRITE)
         .docs(
             SINCE,
             "Adds a string to an autocomplete dictionary.",
             "O(log(N))",
             "key string score [INCR] [PAYLOAD payload]",
         ),
-    CommandSpec::new("ft.sugdel", 3, Flags::WRITE, Group::Module, del).keys(WRITES).docs(
-        SINCE,
-        "Deletes a string from an autocomplete dictionary.",
-        "O(log(N))",
-        "key string",
-    ),
+    CommandSpec::new("ft.sugdel", 3, Flags::WRITE, Group::Module, del)
+        .keys(WRITES)
+        .also(Categories::WRITE)
+        .docs(
+            SINCE,
+            "Deletes a string from an autocomplete dictionary.",
+            "O(log(N))",
+            "key string",
+        ),
     catalog_read_spec("ft.sugget", -3, get).keys(READS).extent(Extent::Whole).docs(
         SINCE,
         "Returns the best autocomplete suggestions for a prefix.",

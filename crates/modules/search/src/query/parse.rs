@@ -43,6 +43,8 @@ pub(crate) struct Grammar<'a> {
     pub(crate) fields: FieldMask,
     /// SLOP and INORDER.
     pub(crate) window: Window,
+    /// Words after `~` get their stems too, as in Redis 8.
+    pub(crate) expands_optional: bool,
 }
 
 /// Parses a query.
@@ -531,7 +533,7 @@ fn union(parts: Vec<Option<Node>>) -> Option<Node> {
 }
 
 /// Replaces each word by the union of itself, its synonym groups, its sound and its stem. Words in a
-/// phrase, a negation or an optional part stay as they are, as in RediSearch.
+/// phrase or a negation stay as they are, as in RediSearch.
 fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
     let (word, fields) = match &mut node.clause {
         Clause::Term { text, fields, .. } if !text.is_empty() => (&*text, *fields),
@@ -540,6 +542,9 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
                 expand(child, grammar, language);
             }
             return;
+        }
+        Clause::Optional(child) if grammar.expands_optional => {
+            return expand(child, grammar, language);
         }
         _ => return,
     };

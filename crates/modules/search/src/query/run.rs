@@ -9,6 +9,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use ochre_base::clock::{Millis, has_expired};
+use ochre_base::compat::Compat;
 use ochre_base::token::{self, Deadline};
 
 use super::matcher::{Matcher, Timer};
@@ -99,6 +100,7 @@ impl IndexView<'_> {
 pub(crate) struct Wanted {
     /// The scoring function. `None` leaves all scores 0.
     pub(crate) scorer: Option<Scorer>,
+    pub(crate) compat: Compat,
     pub(crate) explains: bool,
     pub(crate) payload: Vec<u8>,
     pub(crate) limits: Limits,
@@ -294,6 +296,7 @@ impl<'a> Run<'a> {
             scorer: self.wanted.scorer?,
             contents,
             average_len,
+            compat: self.wanted.compat,
             payload: &self.wanted.payload,
         })
     }

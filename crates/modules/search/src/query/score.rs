@@ -7,11 +7,12 @@
 //! DISMAX   f; the sum in an intersection, and the largest in a union
 //! ```
 //!
-//! k is 1.2 and b is 0.5. All but DISMAX multiply by the document's own score. The slop measures how
+//! k is 1.2. b is 0.5, but 0.75 for BM25STD since Redis 8. All but DISMAX multiply by the document's own score. The slop measures how
 //! far apart the matched words are.
 //!
 //! Source: EXPLAINSCORE of RediSearch 2.10.5. BM25STD.NORM and BM25STD.TANH: the documentation of Redis 8.
 
+use ochre_base::compat::Compat;
 use ochre_command::Reply;
 
 use super::matcher::{Kind, Matcher, Positions};
@@ -98,6 +99,7 @@ pub(super) struct Rating<'a> {
     pub(super) scorer: Scorer,
     pub(super) contents: &'a Contents,
     pub(super) average_len: f64,
+    pub(super) compat: Compat,
     /// The query's PAYLOAD.
     pub(super) payload: &'a [u8],
 }
@@ -244,11 +246,12 @@ impl Rating<'_> {
             }
             (scorer, Some((text, _))) if scorer.is_standard() => {
                 let ratio = if average > 0.0 { f64::from(len) / average } else { 0.0 };
-                let score = weight * idf * f * (K + 1.0) / (f + K * (1.0 - B + B * ratio));
+                let b = if self.compat == Compat::Redis8 { 0.75 } else { B };
+                let score = weight * idf * f * (K + 1.0) / (f + K * (1.0 - b + b * ratio));
                 note.noted(score, || {
                     format!(
                         "{}: ({score:.2} = IDF {idf:.2} * (F {f:.2} * (k1 1.2 + 1)) / (F {f:.2} + k1 1.2 * \
-                         (1 - b 0.5 + b 0.5 * Doc Len {len} / Average Doc Len {average:.2})))",
+                         (1 - b {b} + b {b} * Doc Len {len} / Average Doc Len {average:.2})))",
                         shown(text)
                     )
                 })

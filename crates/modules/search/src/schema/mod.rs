@@ -41,6 +41,8 @@ pub(crate) struct Schema {
     /// The options that FT.INFO lists, such as NOOFFSETS. They save memory in RediSearch only.
     pub(crate) options: Vec<&'static str>,
     pub(crate) skips_scan: bool,
+    /// INDEXALL. It changes nothing, because the ids of documents have no gaps anyway.
+    pub(crate) indexes_all: bool,
     /// TEMPORARY: the milliseconds without a use after which the index and its documents are deleted.
     pub(crate) idle_max_ms: Option<i64>,
     /// The position of SCHEMA among the arguments.
@@ -126,6 +128,8 @@ pub(crate) struct Vector {
     pub(crate) ef_runtime: usize,
     /// The default margin by which a range query walks beyond its radius.
     pub(crate) epsilon: f64,
+    /// The definition has COMPRESSION or REDUCE. The vectors are stored in full all the same.
+    pub(crate) asks_compression: bool,
 }
 
 /// An option of a field. The order is that of FT.INFO.

@@ -145,6 +145,13 @@ impl Schema {
             "TEMPORARY" => {
                 self.idle_max_ms = Some((args.count("TEMPORARY")? as i64).saturating_mul(1000));
             }
+            "INDEXALL" => {
+                self.indexes_all = match &*keyword(args.word("INDEXALL")?) {
+                    "ENABLE" => true,
+                    "DISABLE" => false,
+                    _ => return Err(error!("Invalid argument for `INDEXALL`, use ENABLE/DISABLE")),
+                }
+            }
             "ASYNC" => {}
             other => {
                 let known = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS"];
@@ -259,6 +266,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
     let mut graph = GraphOptions { m: 16, ef_construction: 200 };
     let mut ef_runtime = 10;
     let mut epsilon = 0.01;
+    let mut asks_compression = false;
 
     while let Some(word) = pairs.take_next() {
         let name = keyword(word);
@@ -287,9 +295,11 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
                 metric = Some(named(&Vector::METRICS, pairs.word(&option)?).ok_or_else(unknown)?);
             }
             // They tune another implementation's memory.
-            (_, "INITIAL_CAP" | "BLOCK_SIZE")
-            | ("SVS-VAMANA", "COMPRESSION" | "TRAINING_THRESHOLD" | "REDUCE") => {
+            (_, "INITIAL_CAP" | "BLOCK_SIZE") | ("SVS-VAMANA", "TRAINING_THRESHOLD") => {
                 pairs.word(&option)?;
+            }
+            ("SVS-VAMANA", "COMPRESSION" | "REDUCE" | "REDUCED_DIM") => {
+                asks_compression |= keyword(pairs.word(&option)?) != "NO_COMPRESSION";
             }
             _ => return Err(error!("Bad arguments for algorithm {algorithm}: {}", shown(word))),
         }
@@ -311,6 +321,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
         graph: (algorithm != "FLAT").then_some(graph),
         ef_runtime,
         epsilon,
+        asks_compression,
     })
 }
 
