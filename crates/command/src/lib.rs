@@ -15,10 +15,12 @@ pub mod facts;
 pub mod keys;
 pub mod module;
 pub mod outcome;
+pub mod parts;
 pub mod pending;
 pub mod regex_limit;
 pub mod server;
 pub mod spec;
+pub mod wire;
 
 pub use args::Cursor;
 pub use ctx::Ctx;

@@ -78,8 +78,14 @@ pub trait Service: Any + Send + Sync {
     /// server lacks now. `name` and `saved` are a result of [`Service::save`].
     fn restoring_commands(&self, name: &[u8], saved: &[u8], each: &mut dyn FnMut(&[&[u8]]));
 
-    /// Forgets the definitions, because database 0 was flushed.
+    /// Forgets the definitions.
     fn clear(&self);
+
+    /// Follows a flush of database 0. Only definitions that a whole cluster shares stay.
+    fn flush(&self, server: &dyn Server);
+
+    /// The name of a command that each node of a cluster should coordinate once a second, if any.
+    fn periodic_command(&self) -> Option<&'static str>;
 
     /// Derives all data anew, because the keys of database 0 were replaced.
     fn rebuild(&self);

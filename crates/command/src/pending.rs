@@ -170,6 +170,8 @@ pub struct PendingEffects {
     pub large_argument: Option<LargeArgument>,
     /// The number of keys in the selected database, for a command that got it instead of all locks.
     pub key_count: usize,
+    /// The running command's role in a cluster.
+    pub role: crate::parts::Role,
     /// The index in `effects` at which the running command began to supply or suppress its own
     /// effects. `None` if it is logged verbatim.
     pub(crate) own_effects: Option<usize>,
@@ -196,6 +198,7 @@ impl PendingEffects {
             rng: Rng::new(seed),
             learner: Learner::default(),
             observer: Observer::default(),
+            role: Default::default(),
             own_effects: None,
         }
     }

@@ -3,6 +3,7 @@
 use ochre_base::compat::Predecessor;
 
 use crate::module::{Module, Service};
+use crate::parts::{Scope, Topology};
 
 /// The server as a handler sees it. Called under shard locks, so an implementation takes leaf locks
 /// only. The defaults are those of a server without subscribers, for tests.
@@ -51,6 +52,21 @@ pub trait Server: Sync {
     /// The server whose data was loaded.
     fn predecessor(&self) -> Predecessor {
         Predecessor::default()
+    }
+
+    /// Whether the server is a node of a cluster.
+    fn is_in_cluster(&self) -> bool {
+        false
+    }
+
+    /// The nodes of the cluster; empty outside one.
+    fn topology(&self) -> Topology {
+        Topology::default()
+    }
+
+    /// Whether no other node can have keys of `scope`.
+    fn has_all_keys(&self, _scope: Scope) -> bool {
+        true
     }
 
     /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.

@@ -138,6 +138,12 @@ bitflags! {
         const CHANGES_ROLE = 1 << 50;
         /// The command subscribes or unsubscribes. Its confirmation is a push.
         const CHANGES_SUBSCRIPTIONS = 1 << 51;
+        /// In a cluster, the command concerns all primaries: see [`crate::parts`].
+        const ALL_NODES = 1 << 53;
+        /// The command carries a part of another one (CLUSTER PART).
+        const CARRIES_PART = 1 << 54;
+        /// The command opens a slot or changes its owner (CLUSTER SETSLOT).
+        const MOVES_SLOT = 1 << 55;
         /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
         /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
@@ -690,7 +696,7 @@ impl CommandSpec {
             Some(("tdigest", _)) => Categories::TDIGEST,
             Some(("json", _)) => Categories::JSON,
             Some(("ft" | "_ft", _)) => Categories::SEARCH,
-            Some(("ts", _)) => Categories::TIMESERIES,
+            Some(("ts" | "timeseries", _)) => Categories::TIMESERIES,
             _ => Categories::empty(),
         }
     }

@@ -103,6 +103,10 @@ impl Config {
         &self.defaults[id.index()]
     }
 
+    pub(crate) fn set_default(&mut self, id: Id, value: Value) {
+        self.defaults[id.index()] = value;
+    }
+
     /// Whether a directive has its default.
     pub fn is_default(&self, id: Id) -> bool {
         self.value(id) == self.default_value(id)

@@ -470,6 +470,9 @@ export const zh = {
   'The backup is {0} late': '备份已延误 {0}',
   '{0} of 16,384 slots have a primary that answers.': '共 16,384 个槽，其中 {0} 个可用。',
   'The cluster is down': '集群不可用',
+  'Node {0} refuses the queries of this node': '节点 {0} 拒绝了本节点的查询',
+  'Set masteruser and masterauth to a user with +cluster|part.':
+    '请把 masteruser 和 masterauth 设为有 +cluster|part 权限的用户。',
   'A failover needs the votes of {0} primaries. Other primaries that answer: {1}.':
     '故障转移需要 {0} 个主节点投票，目前其他主节点只有 {1} 个在线。',
   'The primary has restarted with less data than a replica': '主节点重启后的数据少于某个从节点',

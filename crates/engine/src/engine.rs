@@ -689,6 +689,31 @@ impl ochre_command::server::Server for Engine {
         self.saves.predecessor()
     }
 
+    fn is_in_cluster(&self) -> bool {
+        self.cluster.is_on()
+    }
+
+    fn topology(&self) -> ochre_command::parts::Topology {
+        self.cluster.topology()
+    }
+
+    fn has_all_keys(&self, scope: ochre_command::parts::Scope) -> bool {
+        let Some(handle) = self.cluster.handle() else { return true };
+        // A grant ends after the new view has appeared, so the view is read second.
+        let granted = self.migrations.held().granted.clone();
+        let view = handle.view();
+        let leader_term = self.group.leader_term().filter(|_| self.group.is_on());
+
+        let is_settled = |slot| {
+            view.is_mine(slot)
+                && !view.migrating.contains_key(&slot)
+                && !granted.contains(slot)
+                && leader_term.as_ref().is_none_or(|it| it.serves(slot))
+        };
+        self.cluster.is_trusted((self.host.now().mono_us / 1000) as i64)
+            && scope.slots().all(is_settled)
+    }
+
     fn is_importing(&self, name: &[u8]) -> bool {
         self.cluster.imports_key(name)
     }

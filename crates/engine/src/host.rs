@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ochre_acl::User;
 use ochre_base::clock::{BootTime, Now};
@@ -18,6 +19,7 @@ use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
 use crate::state::clients::ClientInfo;
+use crate::state::coordinators::NodeLink;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
 use crate::state::slot_migration::Move;
@@ -162,6 +164,15 @@ pub trait Links {
     /// Sends a command to another cluster node and waits for the reply.
     fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str])
     -> Result<Value, AskError>;
+
+    /// Connects to a cluster node, which may be this one, and does not log in. `timeout` also limits
+    /// each later write.
+    fn connect_node(
+        &self,
+        engine: &Engine,
+        node: &NodeId,
+        timeout: Duration,
+    ) -> io::Result<Box<dyn NodeLink>>;
 
     /// Number of cached connections to MIGRATE targets.
     fn migrate_connections(&self) -> usize;

@@ -476,6 +476,12 @@ impl Worker {
         self.runner.is_delegate()
     }
 
+    /// Whether the running command is a part, whose coordinator has checked the client's rights.
+    #[inline]
+    pub(crate) fn runs_part(&self) -> bool {
+        matches!(self.work.role, ochre_command::parts::Role::Part(_))
+    }
+
     /// Whether memory is above `maxmemory`, which must not be 0.
     #[inline]
     pub(crate) fn is_over_maxmemory(&mut self) -> bool {

@@ -390,7 +390,7 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
     }
     if reach == Flush::All || db == 0 {
         for service in ctx.data.env.server.services() {
-            service.clear();
+            service.flush(ctx.data.env.server);
         }
     }
 

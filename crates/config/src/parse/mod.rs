@@ -155,12 +155,22 @@ fn load_as(
         files,
         loaded: Loaded::default(),
         saves_seen: false,
+        timeout_policy_seen: false,
         depth: 0,
         includes: 0,
         is_sentinel,
         at: 0,
     };
     loader.text(text, None)?;
+
+    // In a cluster, a result must not be partial unless the user has asked for that.
+    if loader.config.boolean(const { crate::table::id("cluster-enabled") }) {
+        let fail = Value::Int(1);
+        if !loader.timeout_policy_seen {
+            loader.config.replace(TIMEOUT_POLICY, fail.clone());
+        }
+        loader.config.set_default(TIMEOUT_POLICY, fail);
+    }
     Ok(loader.loaded)
 }
 
@@ -170,6 +180,8 @@ struct Loader<'a> {
     loaded: Loaded,
     /// Whether a `save` line has replaced the default save points.
     saves_seen: bool,
+    /// Whether a line has set `search-on-timeout`.
+    timeout_policy_seen: bool,
     depth: usize,
     /// Files included so far.
     includes: usize,
@@ -190,6 +202,7 @@ impl<T: Into<Cow<'static, str>>> From<T> for Wrong {
     }
 }
 
+const TIMEOUT_POLICY: Id = crate::table::id("search-on-timeout");
 const BAD_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
 
@@ -266,6 +279,7 @@ impl Loader<'_> {
         if kind == Kind::Save {
             value = self.add_save_points(id, value);
         }
+        self.timeout_policy_seen |= id == TIMEOUT_POLICY;
         self.loaded.notices.retain(|n| n.id != id);
         self.loaded.notices.extend(self.config.admit(id, &value)?);
         self.config.replace(id, value);

@@ -36,7 +36,7 @@ pub(super) const ROWS: &[Directive] = &[
         "search-on-timeout",
         Kind::Choice(&[("return", 0), ("fail", 1), ("return-strict", 2), ("return_strict", 3)]),
         "return",
-        "Whether a query that times out returns partial results or an error.",
+        "Whether a query that times out returns partial results or an error. In a cluster, the default is `fail`.",
     ),
     row("search-default-dialect", number(1, 4), "1", "Default query dialect."),
     row(

@@ -221,7 +221,11 @@ pub(crate) fn grant<'a>(
     row: &'a Row,
     args: &'a [&'a [u8]],
 ) -> Option<Grant<'a>> {
-    let user = session.access.user.as_deref().filter(|_| !session.access.unrestricted)?;
+    let user = session
+        .access
+        .user
+        .as_deref()
+        .filter(|_| !session.access.unrestricted && !worker.runs_part())?;
     Some(Grant { user, request: request_of(engine, worker, session, row, args) })
 }
 

@@ -9,6 +9,7 @@
 
 pub mod data;
 pub mod export;
+pub mod gather;
 pub mod group;
 pub mod moves;
 pub mod route;

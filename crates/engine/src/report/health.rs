@@ -145,6 +145,10 @@ fn cluster(engine: &Engine, out: &mut Report) {
         CLUSTER_MIGRATIONS: moves[0] + moves[1] + view.migrating.len() + view.importing.len(),
     );
 
+    if let Some(address) = engine.cluster.coordinators.refusing_node() {
+        fields!(out, CLUSTER_REFUSING_NODE: address);
+    }
+
     let failed = Vec::from_iter(view.nodes.iter().filter(|node| node.health == Health::Failed));
     let has_replica =
         |id| view.nodes.iter().any(|it| it.primary == Some(id) && it.health == Health::Up);

@@ -125,6 +125,9 @@ pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
     if let Some(Wait::Paused) = session.wait.take() {
         engine.blocked.fetch_sub(1, Ordering::Relaxed);
     }
+    if engine.cluster.is_on() {
+        engine.cluster.move_gate.release(session.id());
+    }
     session.ticket = None;
     transaction::drop_watches(engine, session);
     pubsub::unsubscribe_all(engine, session);

@@ -9,7 +9,7 @@ use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::lock::Locked;
 
 use crate::actions::{inbox, monitor, output_limit, tracking, transaction};
-use crate::cluster;
+use crate::cluster::{self, gather};
 use crate::context::Context;
 use crate::request::admit::{self, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
@@ -95,19 +95,22 @@ fn attempt<'a>(
         return stop(cx, Some(row), args, reason);
     }
 
-    // A query keeps its permit until it has run.
+    // A query or a move of a slot keeps its permit until it has run.
     let mut _permit = None;
     if services::needs_admission(cx, row) {
         match services::admit(cx, row, args) {
             services::Verdict::Run => {}
-            services::Verdict::RunQuery(permit) => _permit = Some(permit),
+            permit @ (services::Verdict::RunQuery { .. } | services::Verdict::RunMove { .. }) => {
+                _permit = Some(permit);
+            }
+            services::Verdict::InCluster => return run_in_cluster(cx, row, args),
             services::Verdict::Wait => return Ok(Step::Wait),
         }
     }
 
     let start = cx.out.end();
     cx.worker.imports = cx.session.imports;
-    let is_monitored = monitor::is_on(cx.engine);
+    let is_monitored = monitor::is_on(cx.engine) && !cx.worker.runs_part();
     if is_monitored && !monitor::is_shown_late(row) {
         monitor::feed(cx, row, args);
     }
@@ -125,6 +128,43 @@ fn attempt<'a>(
     }
     finish(cx, Some(row), start);
     Ok(Step::Done)
+}
+
+/// Passes a command on all nodes to a coordinator thread, or runs a part of one.
+#[cold]
+fn run_in_cluster(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result<Step, Retry> {
+    if row.spec.flags.contains(Flags::CARRIES_PART) {
+        return match gather::part::serve(cx, row, args) {
+            Ok(step) => Ok(step),
+            Err(HandlerError::Reply(error)) => stop(cx, Some(row), args, error.into()),
+            Err(HandlerError::Retry(retry)) => Err(retry),
+        };
+    }
+
+    if monitor::is_on(cx.engine) {
+        monitor::feed(cx, row, args);
+        commit(cx.engine, cx.worker, &mut cx.engine.shards.lock_none(), cx.session.db);
+    }
+    gather::coordinate(cx, row, args);
+    finish(cx, Some(row), cx.out.end());
+    Ok(Step::Done)
+}
+
+/// Tries once to run the command that CLUSTER PART carries. It names no keys.
+#[inline(never)]
+pub(crate) fn attempt_part(
+    cx: &mut Context<'_>,
+    row: &'static Row,
+    args: &[&[u8]],
+) -> Result<Step, Retry> {
+    attempt(cx, &mut None, Some(row), args, &[])
+}
+
+/// Makes a client wait until its event loop tries the command again.
+pub(crate) fn pause(cx: &mut Context<'_>) -> Step {
+    cx.session.wait = Some(Wait::Paused);
+    cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    Step::Wait
 }
 
 /// Runs a command under its limit on working memory. Only memory that is still allocated after the
@@ -182,11 +222,7 @@ fn stop(
 ) -> Result<Step, Retry> {
     let start = cx.out.end();
     match (reason, row) {
-        (Stop::Pause, _) => {
-            cx.session.wait = Some(Wait::Paused);
-            cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            return Ok(Step::Wait);
-        }
+        (Stop::Pause, _) => return Ok(pause(cx)),
         (Stop::Retry(refusal), _) => return Err(Retry::new(refusal, Scope::Read(&[]))),
         // With this need, further scripts yield to the command.
         (Stop::Behind(script), _) => return Err(Retry::new(script.into(), Scope::Exclusive)),

@@ -18,9 +18,10 @@ use crate::engine::Engine;
 use crate::maintenance::eviction::{Room, make_room};
 use crate::request::admit::Scope;
 use crate::request::commit::commit;
-use crate::request::{admit, handler};
+use crate::request::{admit, handler, run};
 use crate::session::Wait;
 use crate::state::mailbox::Message;
+use crate::state::move_gate::Moving;
 use crate::state::registry::Row;
 use crate::state::services::Permit;
 use crate::worker::{Caller, Worker};
@@ -32,15 +33,18 @@ const IDLE: Duration = Duration::from_millis(10);
 const PROMPT_MS: i64 = 100;
 /// Maximum number of background threads. More would contend for an index's lock.
 const THREADS_MAX: usize = 8;
+/// The commands that a query's hold delays.
+const MOVES: Flags = Flags::MOVES_KEYS.union(Flags::MOVES_SLOT);
 
 /// Whether [`admit`] must see this command.
 #[inline(always)]
 pub(crate) fn needs_admission(cx: &Context<'_>, row: &Row) -> bool {
     let services = &cx.engine.services;
     let flags = row.spec.flags;
-    let may_query = flags.intersects(Flags::QUERY | Flags::RUNS_QUEUE | Flags::RUNS_SCRIPT);
+    let always = Flags::QUERY | Flags::ALL_NODES | Flags::CARRIES_PART | MOVES;
+    let may_be = flags.intersects(always | Flags::RUNS_QUEUE | Flags::RUNS_SCRIPT);
     services.is_behind.load(Relaxed)
-        || may_query && (flags.contains(Flags::QUERY) || services.is_building())
+        || may_be && (flags.intersects(always) || services.is_building())
 }
 
 /// Whether a query may go before older commands that wait for all data. They wait for a slow script
@@ -54,7 +58,11 @@ pub(crate) enum Verdict {
     /// The command may run.
     Run,
     /// The query may run while it holds this permit.
-    RunQuery(Permit<'static>),
+    RunQuery { _permit: Permit<'static> },
+    /// The command may move keys or a slot while it holds this permit.
+    RunMove { _permit: Moving<'static> },
+    /// The command belongs to [`crate::cluster::gather`].
+    InCluster,
     /// The client waits until its waker is called.
     Wait,
 }
@@ -66,6 +74,10 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
     if cx.worker.is_replaying() {
         return Verdict::Run;
     }
+    if let Some(verdict) = admit_in_cluster(cx, row) {
+        return verdict;
+    }
+
     let engine = cx.engine;
     let services = &engine.services;
     let waker = || admit::waker(engine, cx.session);
@@ -73,8 +85,11 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
     let adds_work = || any_command(cx, row, args, |row, args| adds_work(engine, row, args));
     start_threads(engine);
     if row.spec.flags.contains(Flags::QUERY) {
-        if let Some(permit) = services.permit(|| is_ready(engine, row, args), waker) {
-            return Verdict::RunQuery(permit);
+        // A part does not wait for a scan here. Its coordinator does, if the part needs the index.
+        let skips_wait = cx.worker.runs_part() && services.is_building();
+        if let Some(_permit) = services.permit(|| skips_wait || is_ready(engine, row, args), waker)
+        {
+            return Verdict::RunQuery { _permit };
         }
     } else if !services.hold(|| services.is_building() && is_unready(), waker)
         && !services.hold(|| services.is_behind.load(SeqCst) && adds_work(), waker)
@@ -85,6 +100,26 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
     admit::end_wait(cx);
     cx.session.wait = Some(Wait::Turn);
     Verdict::Wait
+}
+
+/// The verdict on a command that concerns other nodes; `None` for any other.
+fn admit_in_cluster(cx: &mut Context<'_>, row: &Row) -> Option<Verdict> {
+    let cluster = &cx.engine.cluster;
+    let flags = row.spec.flags;
+    if !cluster.is_on() || cx.worker.runs_part() || cx.session.import.is_some() {
+        return None;
+    }
+    if !flags.intersects(MOVES) {
+        return flags
+            .intersects(Flags::ALL_NODES | Flags::CARRIES_PART)
+            .then_some(Verdict::InCluster);
+    }
+
+    let Some(_permit) = cluster.move_gate.try_move(cx.worker.now.steady_ms) else {
+        run::pause(cx);
+        return Some(Verdict::Wait);
+    };
+    Some(Verdict::RunMove { _permit })
 }
 
 /// Whether a command passes a test, or for EXEC one of the queued commands.
@@ -104,7 +139,7 @@ fn any_command(
 }
 
 /// Whether a command can run without a long wait for a service.
-fn is_ready(engine: &Engine, row: &Row, args: &[&[u8]]) -> bool {
+pub(crate) fn is_ready(engine: &Engine, row: &Row, args: &[&[u8]]) -> bool {
     let services = engine.services.all();
     if row.spec.flags.contains(Flags::QUERY) {
         return services.iter().all(|it| it.is_ready(&row.spec, args));
@@ -207,7 +242,9 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
 
     worker.begin_iteration(engine, engine.host.now());
     let asked_ms = worker.now.steady_ms;
-    let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, is_primary()));
+    // No node of a cluster may drop a definition by itself.
+    let may_expire = is_primary() && !engine.cluster.is_on();
+    let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, may_expire));
     if !is_primary() {
         services.has_unlogged_definitions.store(false, SeqCst);
     }
@@ -224,7 +261,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
 
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             for service in services.all() {
-                if is_prompt {
+                if is_prompt && may_expire {
                     service.expire(data);
                 }
                 if has_unlogged_definitions {

@@ -8,9 +8,13 @@ use std::time::Duration;
 use ochre_base::clock::Millis;
 use ochre_cluster::view::Health;
 use ochre_cluster::{Handle, Order, SlotSet};
+use ochre_command::parts::{Node, Topology};
 use ochre_os::channel::channel;
 use ochre_os::sync::{Mutex, MutexGuard};
 
+use crate::state::coordinators::Coordinators;
+use crate::state::move_gate::MoveGate;
+use crate::state::slot_migration::Side;
 use crate::state::slot_migration::{Move, Moves};
 use crate::state::slot_stats::Usage;
 
@@ -33,6 +37,9 @@ pub struct Cluster {
     pub(crate) prevents_failover: AtomicBool,
     /// Per-slot resource usage.
     pub(crate) usage: Usage,
+    /// The turns of slot moves and queries.
+    pub move_gate: MoveGate,
+    pub(crate) coordinators: Coordinators,
 }
 
 impl Cluster {
@@ -131,6 +138,26 @@ impl Cluster {
         let others = view.nodes.iter().filter(|node| node.id != me.id);
         let replicas = others.filter(|node| node.primary == Some(me.id) || node.shard == me.shard);
         replicas.filter(|node| node.health != Health::Failed || node.is_reported_up).count()
+    }
+
+    /// The nodes, as a handler sees them.
+    pub(crate) fn topology(&self) -> Topology {
+        let Some(view) = self.handle().map(|handle| handle.view()) else {
+            return Topology::default();
+        };
+        let targets = self.running(Side::Export).into_iter().map(|job| job.target);
+        let partners =
+            Vec::from_iter(targets.chain(self.running(Side::Import).iter().map(|job| job.source)));
+
+        let describe = |node: &ochre_cluster::view::Node| Node {
+            id: node.id.to_string(),
+            is_primary: !node.is_replica,
+            first_slot: node.ranges.first().map(|(first, _)| *first),
+            epoch: node.config_epoch,
+            is_migration_partner: partners.contains(&node.id),
+        };
+        let known = view.nodes.iter().filter(|node| !node.in_handshake);
+        Topology { me: describe(view.me()), nodes: known.map(describe).collect() }
     }
 
     /// Number of bus links, and the bytes queued on them.

@@ -187,6 +187,15 @@ impl Links for NoProcess {
         unsupported()
     }
 
+    fn connect_node(
+        &self,
+        _: &Engine,
+        _: &NodeId,
+        _: std::time::Duration,
+    ) -> io::Result<Box<dyn crate::state::coordinators::NodeLink>> {
+        unsupported()
+    }
+
     fn migrate_connections(&self) -> usize {
         0
     }

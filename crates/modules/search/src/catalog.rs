@@ -8,6 +8,7 @@
 //!
 //! ```text
 //! index NAME ARGUMENT..    synonym INDEX TERM GROUP..    alias ALIAS INDEX    dictionary NAME TERM..
+//! revisions BYTES          only in a cluster, and last
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use ochre_command::args::is;
 use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::{wire, wire_struct};
 use ochre_keyspace::shard::{Follower, Shard};
 use ochre_types::module::{ModuleAux, Part};
 
@@ -33,11 +35,51 @@ pub(crate) const INDEX: &[u8] = b"index";
 pub(crate) const SYNONYM: &[u8] = b"synonym";
 pub(crate) const ALIAS: &[u8] = b"alias";
 pub(crate) const DICTIONARY: &[u8] = b"dictionary";
+const REVISIONS: &[u8] = b"revisions";
+/// The start of the alias whose logged deletion carries the [`Revisions`]. RediSearch ignores that command.
+const REVISIONS_ALIAS: &[u8] = b"\0ochre revisions";
+
+/// The version of a cluster's catalog. The default is that of definitions which no cluster has made.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Revision {
+    /// The highest configuration epoch of its authors so far.
+    pub(crate) epoch: u64,
+    pub(crate) changes: u64,
+    /// The time tells two changes apart if their author has lost the first in a crash.
+    pub(crate) unix_ms: i64,
+}
+wire_struct!(Revision { epoch, changes, unix_ms });
+
+impl Revision {
+    /// The mark of an index that two shards have inherited with different definitions.
+    pub(crate) const CONFLICT: Self = Self { epoch: 0, changes: 0, unix_ms: -1 };
+}
+
+/// The revision of a catalog, and those in which its indexes were created.
+#[derive(Debug, Default)]
+pub(crate) struct Revisions {
+    pub(crate) catalog: Revision,
+    pub(crate) indexes: Vec<(Vec<u8>, Revision)>,
+}
+wire_struct!(Revisions { catalog, indexes });
+
+impl Revisions {
+    /// The form for the log.
+    pub(crate) fn as_command(&self) -> [Vec<u8>; 2] {
+        [b"FT._ALIASDELIFX".to_vec(), [REVISIONS_ALIAS, &wire::encode(self)].concat()]
+    }
+
+    /// The revisions in the alias of [`Revisions::as_command`]; `None` for any other alias.
+    pub(crate) fn in_alias(alias: &[u8]) -> Option<Self> {
+        wire::decode(alias.strip_prefix(REVISIONS_ALIAS)?).ok()
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Catalog {
     /// A version that changes with the routes.
     pub(crate) version: u64,
+    pub(crate) revision: Revision,
     /// The observer of all shards; `None` without an index.
     routes: Option<Arc<dyn Follower>>,
     pub(crate) indexes: BTreeMap<Vec<u8>, Arc<Index>>,
@@ -47,6 +89,52 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
+    /// Reads the saved form of another node. The indexes are only definitions.
+    pub(crate) fn parse(saved: &[u8]) -> Result<Self> {
+        let mut catalog = Self::default();
+        match catalog.load(&records(saved).ok_or(wire::MALFORMED)?, 0).first() {
+            Some(what) => Err(error!("ERR A node cannot load {what}")),
+            None => Ok(catalog),
+        }
+    }
+
+    /// Whether a cluster has made this catalog.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.revision != Revision::default()
+    }
+
+    /// Whether there are definitions from Redis or from a single server, which other nodes may lack.
+    pub(crate) fn is_inherited(&self) -> bool {
+        !self.is_shared() && (!self.indexes.is_empty() || !self.dictionaries.is_empty())
+    }
+
+    pub(crate) fn revisions(&self) -> Revisions {
+        let indexes = self.indexes.values().map(|it| (it.name.clone(), it.definition().created));
+        Revisions { catalog: self.revision, indexes: indexes.collect() }
+    }
+
+    pub(crate) fn set_revisions(&mut self, revisions: &Revisions) {
+        self.revision = revisions.catalog;
+        for (name, created) in &revisions.indexes {
+            self.indexes.get(name).into_iter().for_each(|index| index.set_created(*created));
+        }
+    }
+
+    /// Adds the definitions of another shard. An index that differs there is marked.
+    pub(crate) fn unite(&mut self, other: Self) {
+        for (name, theirs) in other.indexes {
+            let ours = self.indexes.entry(name).or_insert_with(|| Arc::clone(&theirs));
+            if !ours.schema().is_like(&theirs.schema()) || ours.synonyms() != theirs.synonyms() {
+                ours.set_created(Revision::CONFLICT);
+            }
+        }
+
+        self.aliases.extend(other.aliases);
+        for (name, terms) in other.dictionaries {
+            Arc::make_mut(self.dictionaries.entry(name).or_default()).extend(terms.iter().cloned());
+        }
+    }
+
     /// The index with this name or alias.
     pub(crate) fn find(&self, name: &[u8]) -> Option<&Arc<Index>> {
         self.indexes.get(name).or_else(|| self.indexes.get(self.aliases.get(name)?))
@@ -73,6 +161,11 @@ impl Catalog {
     /// Keeps the definitions that an undone flush may bring back beside the `current` ones. Later
     /// definitions win. A temporary index would delete later documents, so it stays away.
     pub(crate) fn keep_restorable(&mut self, current: &Self) {
+        // A flush in a cluster has kept the definitions.
+        if self.is_shared() {
+            *self = Self::default();
+        }
+
         let is_free = |name: &[u8]| current.find(name).is_none();
         self.indexes.retain(|name, index| is_free(name) && index.schema().idle_max_ms.is_none());
         self.aliases.retain(|alias, name| is_free(alias) && self.indexes.contains_key(name));
@@ -100,6 +193,9 @@ impl Catalog {
         }
         for (name, terms) in &self.dictionaries {
             put(&[DICTIONARY, name], &mut terms.iter());
+        }
+        if self.is_shared() {
+            put(&[REVISIONS, &wire::encode(&self.revisions())], &mut [].iter());
         }
         out
     }
@@ -148,6 +244,10 @@ impl Catalog {
                 each(&[b"FT.DICTADD", name, term]);
             }
         }
+
+        if self.is_shared() {
+            each(&self.revisions().as_command().each_ref().map(Vec::as_slice));
+        }
     }
 
     /// Adds saved definitions. Returns the reason for each one that it leaves out.
@@ -175,6 +275,9 @@ impl Catalog {
             [DICTIONARY, name, terms @ ..] => {
                 self.dictionaries
                     .insert(name.to_vec(), Arc::new(owned(terms).into_iter().collect()));
+            }
+            [REVISIONS, bytes] if let Ok(revisions) = wire::decode(bytes) => {
+                self.set_revisions(&revisions);
             }
             _ => return Err(error!("a search definition of an unknown kind")),
         }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use ochre_base::clock::{Millis, has_expired};
 use ochre_base::memory::occupied;
+use ochre_base::slot::slot_of;
 use ochre_vector::index::VectorIndex;
 
 use crate::analysis::{Analysis, FieldValue};
@@ -52,6 +53,8 @@ pub(crate) struct Doc {
     pub(crate) len: u32,
     /// The frequency of the document's most frequent term.
     pub(crate) frequency_max: u32,
+    /// The key's hash slot.
+    pub(crate) slot: u16,
     has_expiry: bool,
 }
 
@@ -81,6 +84,8 @@ pub(crate) struct Contents {
     ids: BTreeMap<Arc<[u8]>, DocId>,
     /// The documents whose keys have a TTL, by its end.
     expiries: BTreeSet<(Millis, DocId)>,
+    /// The number of documents in each hash slot that has any.
+    slots: BTreeMap<u16, u32>,
     /// The keys with hash fields that have a TTL, whether they are documents or not.
     pub(crate) expiring: Expiring,
     pub(crate) words: Dictionary,
@@ -164,6 +169,15 @@ impl Contents {
     /// The names of all documents.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<[u8]>> {
         self.ids.iter().filter(|(_, id)| self.expiry(**id) != Some(TOMBSTONE)).map(|(key, _)| key)
+    }
+
+    /// Whether any document is in a slot outside these ascending ranges. O(ranges).
+    pub(crate) fn has_slots_outside(&self, ranges: &[(u16, u16)]) -> bool {
+        let starts = [0].into_iter().chain(ranges.iter().map(|(_, last)| last + 1));
+        let ends = ranges.iter().map(|(first, _)| *first).chain([u16::MAX]);
+        starts
+            .zip(ends)
+            .any(|(start, end)| start < end && self.slots.range(start..end).next().is_some())
     }
 
     /// The TEXT fields that a query is restricted to; `None` if those are all.
@@ -255,7 +269,10 @@ impl Contents {
 
         let moved_expiry = self.expiry(last);
         self.set_expiry(last, None);
-        self.docs.swap_remove(id as usize - 1);
+        let slot = self.docs.swap_remove(id as usize - 1).slot;
+        if *self.slots.entry(slot).and_modify(|count| *count -= 1).or_default() == 0 {
+            self.slots.remove(&slot);
+        }
         self.detail_bytes -= self.details.swap_remove(id as usize - 1).heap_bytes();
         self.key_bytes -= key_bytes(key);
         fit(&mut self.docs);
@@ -285,7 +302,9 @@ impl Contents {
         self.ids.insert(Arc::clone(&key), id);
         fit(&mut self.docs);
         fit(&mut self.details);
-        self.docs.push(Doc::default());
+        let slot = slot_of(&key);
+        *self.slots.entry(slot).or_default() += 1;
+        self.docs.push(Doc { slot, ..Doc::default() });
         self.details.push(Details { key, ..Details::default() });
         self.detail_bytes += self.details(id).heap_bytes();
         id

@@ -1,9 +1,12 @@
 //! The documents of an index that a query must treat as absent.
 //!
-//! Those are the tombstones that a mass deletion leaves. They count for no total and no score. Most
-//! queries meet none, and pay nothing. The others read all postings of their terms to count them.
+//! Those are the tombstones that a mass deletion leaves, and in a cluster the keys that another part
+//! answers for. They count for no total and no score.
+//!
+//! Most queries meet none, and pay nothing. The others read all postings of their terms to count them.
 
 use ochre_base::token;
+use ochre_command::parts::Part;
 
 use crate::contents::{Contents, DocId};
 use crate::dictionary::Term;
@@ -20,9 +23,16 @@ pub(crate) struct Hidden {
 }
 
 impl Hidden {
-    pub(crate) fn of(contents: &Contents) -> Self {
+    pub(crate) fn of(contents: &Contents, part: Option<&mut Part>) -> Self {
         let mut hidden = Self::default();
         hidden.extend(contents, contents.tombstones());
+
+        let Some(part) = part else { return hidden };
+        hidden.extend(contents, part.skipped.iter().filter_map(|name| contents.id_of(name)));
+        if contents.has_slots_outside(&part.slots) {
+            let ids = 1..=contents.len() as DocId;
+            hidden.extend(contents, ids.filter(|id| !part.has_slot(contents.doc(*id).slot)));
+        }
         hidden
     }
 

@@ -9,14 +9,15 @@ use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 
 use ochre_base::token::{self, Deadline};
-use ochre_command::{Data, Key};
+use ochre_command::{Ctx, Data, Key, Result};
 use ochre_keyspace::shard::Shard;
 
 use crate::contents::{Contents, Version};
 use crate::hidden::Hidden;
 use crate::index::{Definition, Index};
 use crate::query::profile::Profile;
-use crate::query::run::{self, Found, Hit, IndexView, Page, Sink, Stored, TIMED_OUT, Wanted};
+use crate::query::run::{self, Found, Hit, IndexView, Page, Sink, Stored, Wanted, Warning};
+use crate::query::statistics::Statistics;
 use crate::query::{Query, Timer};
 use crate::queue::Place;
 use crate::schema::Selector;
@@ -38,6 +39,8 @@ pub(crate) struct Request {
     pub(crate) timeout_ms: u64,
     /// The time limit for indexing earlier writes. Only a query's own TIMEOUT sets one.
     pub(crate) refresh_timeout_ms: u64,
+    /// For FT.PROFILE: the monotonic time at which the command began.
+    pub(crate) profiled_since_ns: Option<u64>,
 }
 
 /// The copy of a result's key.
@@ -57,32 +60,40 @@ impl Request {
         search: &Search,
         data: &mut Data<'_>,
         args: &[&[u8]],
-        mut profile: Option<&mut Profile>,
         sink: Option<Sink<'_>>,
     ) -> Found {
         let server = data.env.server;
-        if let Some(profile) = &mut profile {
-            profile.parsed_ns = server.ticks_ns();
-        }
+        let elapsed_ns = || self.profiled_since_ns.map(|since_ns| server.ticks_ns() - since_ns);
+        let parsed_ns = elapsed_ns().unwrap_or(0);
+
         let deadline =
             (self.refresh_timeout_ms > 0).then(|| Deadline::after_ms(self.refresh_timeout_ms));
         let as_of = search.refresh(data, &self.index, args);
         let is_late = deadline.is_some_and(Deadline::end);
         let contents = self.index.read();
-        if let Some(profile) = &mut profile {
-            profile.refreshed_ns = server.ticks_ns();
-        }
-
+        let mut profile = elapsed_ns().map(|now_ns| Profile {
+            parsed_ns,
+            refreshed_ns: now_ns,
+            ended_ns: now_ns,
+            root: None,
+        });
         if is_late {
-            return Found { total: 0, hits: Vec::new(), warning: Some(TIMED_OUT) };
+            return Found {
+                warning: Some(Warning::Timeout),
+                profiles: Vec::from_iter(profile),
+                ..Found::default()
+            };
         }
 
         let clock = || server.ticks_ns();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
-        let schema = &self.definition.schema;
-        let hidden = &Hidden::of(&contents);
-        let index =
-            IndexView { schema, contents: &contents, hidden, now: data.env.expiry_now, as_of };
+        let hidden = Hidden::of(&contents, data.part());
+        let index = IndexView {
+            now: data.env.expiry_now,
+            as_of: Some(as_of),
+            is_in_cluster: server.is_in_cluster(),
+            ..self.view(&contents, &hidden)
+        };
 
         let mut hits = Vec::new();
         let mut collect = |result: run::Matched<'_>| {
@@ -94,9 +105,40 @@ impl Request {
             None => &mut collect,
         };
 
-        let found =
-            run::run(index, &self.query, &self.wanted, self.timeout_ms, &timer, profile, sink);
-        Found { hits, ..found }
+        let found = run::run(
+            index,
+            &self.query,
+            &self.wanted,
+            self.timeout_ms,
+            &timer,
+            profile.as_mut(),
+            sink,
+        );
+        let profile = profile.map(|it| Profile { ended_ns: elapsed_ns().unwrap_or(0), ..it });
+        Found { hits, profiles: Vec::from_iter(profile), ..found }
+    }
+
+    /// Counts the query's terms in this node's part.
+    pub(crate) fn count_terms(&self, ctx: &mut Ctx<'_>) -> Result<Statistics> {
+        crate::commands::service(ctx)?.refresh(&mut ctx.data, &self.index, &ctx.args[2..]);
+        let contents = self.index.read();
+        let hidden = Hidden::of(&contents, ctx.data.part());
+
+        // Incomplete counts would spoil the scores of all parts, so this limit always gives an error.
+        let _deadline = Deadline::after_ms(self.timeout_ms);
+        Ok(Statistics::count(self.view(&contents, &hidden), &self.query, self.wanted.limits))
+    }
+
+    /// A view in which no document has expired.
+    fn view<'a>(&'a self, contents: &'a Contents, hidden: &'a Hidden) -> IndexView<'a> {
+        IndexView {
+            schema: &self.definition.schema,
+            contents,
+            hidden,
+            now: 0,
+            as_of: None,
+            is_in_cluster: false,
+        }
     }
 
     /// Copies the documents of some results, with one lock for each shard. A copy of a hash has the
@@ -111,9 +153,10 @@ impl Request {
         let wanted = selectors.map_or(Fields::all(schema), |it| Fields::only(schema, it.iter()));
         let checked = selectors.map_or(Fields::all(schema), |it| Fields::indexed(schema, it));
         let now = data.env.expiry_now;
-        let copy = |shard: &Shard, key: Key<'_>, as_of: Place| {
+        let copy = |shard: &Shard, key: Key<'_>, as_of: Option<Place>| {
             let copy = |fields| Source::copy(shard.db(0), key, fields, now, now);
-            let is_unwritten = self.index.queue.is_unwritten_since(as_of, key.name);
+            let is_unwritten =
+                as_of.is_some_and(|it| self.index.queue.is_unwritten_since(it, key.name));
             match is_unwritten.then(|| copy(&wanted)).flatten() {
                 // A field expires without a write.
                 Some(source) if !source.has_field_ttls => Copy::Unchanged(source),
@@ -173,9 +216,11 @@ impl Request {
             order: None,
             page: Page::first(1),
             counts: false,
+            takes_any_order: true,
+            statistics: None,
         };
-        let hidden = &Hidden::of(&contents);
-        let index = IndexView { schema, contents: &contents, hidden, now: 0, as_of: hit.as_of };
+        let hidden = Hidden::default();
+        let index = self.view(&contents, &hidden);
         let no_timer = Timer { clock: &|| 0, measures: false };
 
         let mut matches = false;

@@ -19,6 +19,7 @@ use ochre_os::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use ochre_vector::index::LinkPlan;
 
 use crate::analysis::{Analysis, Failure, Synonyms, analyse};
+use crate::catalog::Revision;
 use crate::contents::{Contents, Version};
 use crate::queue::{Claim, Place, Queue};
 use crate::scan::Scan;
@@ -41,6 +42,8 @@ pub(crate) struct Definition {
     pub(crate) synonyms: Arc<Synonyms>,
     /// Number of changes since FT.CREATE.
     changes: u64,
+    /// In a cluster: the catalog's revision at FT.CREATE. It tells indexes of one name apart.
+    pub(crate) created: Revision,
     /// While a scan runs: the number of leading fields that all documents have in the index. `None`
     /// if queries must wait for the scan.
     pub(crate) complete_fields: Option<usize>,
@@ -151,6 +154,7 @@ pub(crate) struct Failures {
     pub(crate) reason: String,
     pub(crate) key: Vec<u8>,
 }
+ochre_command::wire_struct!(Failures { count, reason, key });
 
 impl Index {
     /// An empty index whose scan of `shards` shards has not begun.
@@ -168,6 +172,7 @@ impl Index {
                 schema,
                 synonyms,
                 changes: 0,
+                created: Revision::default(),
                 complete_fields: None,
             }),
             scan: Scan::new(shards),
@@ -190,6 +195,10 @@ impl Index {
 
     pub(crate) fn synonyms(&self) -> Arc<Synonyms> {
         Arc::clone(&self.definition.lock().synonyms)
+    }
+
+    pub(crate) fn set_created(&self, created: Revision) {
+        self.definition.lock().created = created;
     }
 
     /// Appends fields. The caller holds all shards, and has called [`Index::prepare_scan`].

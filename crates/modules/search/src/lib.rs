@@ -14,6 +14,7 @@
 //!         -> query     parses, matches and ranks under the index's read lock
 //!         -> hits      reads the documents shard by shard, and tests changed ones again
 //!         -> commands  replies, or passes the rows through `aggregate`
+//! cluster -> parts     runs all that on each primary, and keeps their definitions equal
 //! ```
 //!
 //! Lock order: shard, then an index, then its queue. A thread that holds an index never waits for a shard.
@@ -31,11 +32,14 @@ mod commands;
 mod contents;
 mod dictionary;
 mod expiring;
+mod figures;
 mod fuzzy;
 mod hidden;
 mod highlight;
 mod hits;
 mod index;
+mod merge;
+mod parts;
 mod postings;
 mod query;
 mod queue;

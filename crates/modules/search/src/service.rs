@@ -25,8 +25,9 @@ use ochre_os::sync::{Mutex, RwLock};
 use ochre_types::module::{ModuleAux, Part};
 
 use crate::aggregate::cursors::Cursors;
-use crate::catalog::{self, Catalog};
+use crate::catalog::{self, Catalog, Revision};
 use crate::index::{Index, NoCopy};
+use crate::parts::change::LastChange;
 use crate::queue::{Origin, Place, Step};
 use crate::readiness::names_a_command;
 use crate::scan::FOUND_MAX;
@@ -58,6 +59,10 @@ pub(crate) struct Search {
     /// Number of queries that their time limit has cut short or failed.
     pub(crate) timeouts: AtomicU64,
     pub(crate) cursors: Cursors,
+    /// The catalog owner of a cluster holds this during a change. No part takes it.
+    pub(crate) last_change: Mutex<LastChange>,
+    /// Number of the periodic comparisons with another node's catalog.
+    pub(crate) comparisons: AtomicUsize,
 }
 
 impl Search {
@@ -72,6 +77,8 @@ impl Search {
             dropped: Mutex::default(),
             timeouts: AtomicU64::new(0),
             cursors: Cursors::default(),
+            last_change: Mutex::default(),
+            comparisons: AtomicUsize::new(0),
         }
     }
 
@@ -125,21 +132,9 @@ impl Search {
         index: &Index,
         deletes: bool,
     ) -> Result<(), Stop> {
-        let mut names = Vec::new();
-        if deletes {
-            self.continue_scan(data, index, &|| true)?;
-            self.refresh_writes(data, index);
-            names.extend(index.read().keys().cloned());
-        }
-
+        let names = if deletes { self.all_documents(data, index)? } else { Vec::new() };
         self.change(|catalog| catalog.indexes.remove(&index.name));
-        for key in names.iter().map(|name| Key::new(name)) {
-            if let Some(bytes) = data.delete_measured(key) {
-                data.work.deleted.add_key(0, key.name, bytes);
-                data.changed(key, Class::Generic, "del");
-                data.effect([data.env.log.deletion(), key.name].into_iter());
-            }
-        }
+        delete_keys(data, &names);
 
         // Without the last word, a replica deletes the documents of a temporary index by itself.
         let words = [b"FT._DROPINDEXIFX", &index.name[..], b"_FORCEKEEPDOCS"];
@@ -147,6 +142,17 @@ impl Search {
         data.effect(words[..len].iter());
         data.work.counts.dirty += 1;
         Ok(())
+    }
+
+    /// The names of all documents of an index. The caller holds all shards.
+    pub(crate) fn all_documents(
+        &self,
+        data: &mut Data<'_>,
+        index: &Index,
+    ) -> Result<Vec<Arc<[u8]>>, Stop> {
+        self.continue_scan(data, index, &|| true)?;
+        self.refresh_writes(data, index);
+        Ok(index.read().keys().cloned().collect())
     }
 
     /// Brings an index up to date for a query with these arguments, and takes expired hash fields out
@@ -259,6 +265,18 @@ impl Search {
     }
 }
 
+/// Deletes keys, and logs each deletion. The caller holds all shards.
+pub(crate) fn delete_keys(data: &mut Data<'_>, names: &[Arc<[u8]>]) {
+    data.no_effect();
+    for key in names.iter().map(|name| Key::new(name)) {
+        if let Some(bytes) = data.delete_measured(key) {
+            data.work.deleted.add_key(0, key.name, bytes);
+            data.changed(key, Class::Generic, "del");
+            data.effect([data.env.log.deletion(), key.name].into_iter());
+        }
+    }
+}
+
 /// Analyses some waiting keys, except those of busy shards. Returns whether there were any.
 fn analyse_batch(index: &Index, shards: &Shards) -> bool {
     let mut results = Vec::new();
@@ -364,14 +382,30 @@ impl Service for Search {
         self.change(|catalog| {
             catalog.indexes.clear();
             catalog.dictionaries.clear();
+            catalog.revision = Revision::default();
         });
+    }
+
+    fn flush(&self, server: &dyn Server) {
+        if server.is_in_cluster() && self.catalog().is_shared() {
+            self.rebuild();
+        } else {
+            self.clear();
+        }
+    }
+
+    fn periodic_command(&self) -> Option<&'static str> {
+        let catalog = self.catalog();
+        (catalog.is_shared() || catalog.is_inherited()).then_some(crate::parts::catalog::GET)
     }
 
     fn rebuild(&self) {
         self.change(|catalog| {
+            let revisions = catalog.revisions();
             for index in catalog.indexes.values_mut() {
                 *index = Index::new(&index.name, index.schema(), index.synonyms(), self.shards);
             }
+            catalog.set_revisions(&revisions);
         });
     }
 

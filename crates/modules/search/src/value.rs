@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use ochre_base::num::parse_f64;
-use ochre_command::Reply;
+use ochre_command::{Reply, wire_enum, wire_struct};
 
 /// A value in a row.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +19,7 @@ pub(crate) enum Value {
     Array(Arc<[Value]>),
     Matches(Arc<Matches>),
 }
+wire_enum!(Value { 0 => Missing, 1 => Null, 2 => Number(x), 3 => Text(text), 4 => Array(items), 5 => Matches(all) });
 
 /// The matches of a JSON path, from dialect 3 on.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ pub(crate) struct Matches {
     /// The value in a reply: a JSON array of all matches.
     pub(crate) shown: Vec<u8>,
 }
+wire_struct!(Matches { first, shown });
 
 impl Value {
     pub(crate) fn text(bytes: impl AsRef<[u8]>) -> Self {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use ochre_base::hash::hash;
 use ochre_base::memory::occupied;
+use ochre_command::wire::{Input, Wire};
 
 use crate::block::ARC_BYTES;
 
@@ -53,6 +54,16 @@ impl Labels {
 
     pub(crate) fn heap_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |packed| occupied(ARC_BYTES + packed.len()))
+    }
+}
+
+impl Wire for Labels {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+
+    fn take(input: &mut Input<'_>) -> Option<Self> {
+        input.take().map(Self)
     }
 }
 
@@ -108,6 +119,11 @@ impl<'a> Filter<'a> {
     /// Parses the expressions of a filter; `None` if one is malformed.
     pub(crate) fn parse(expressions: &[&'a [u8]]) -> Option<Self> {
         expressions.iter().map(|text| Condition::parse(text)).collect::<Option<_>>().map(Self)
+    }
+
+    /// Number of the conditions.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
     }
 
     pub(crate) fn accepts(&self, labels: &Labels) -> bool {

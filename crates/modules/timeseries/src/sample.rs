@@ -11,6 +11,7 @@ pub(crate) struct Sample {
     pub(crate) time: Time,
     pub(crate) value: f64,
 }
+ochre_command::wire_struct!(Sample { time, value });
 
 /// The value at `time` of the straight line through two samples, which may come in any order.
 pub(crate) fn interpolate(one: Sample, other: Sample, time: Time) -> f64 {

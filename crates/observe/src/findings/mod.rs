@@ -338,6 +338,11 @@ fn cluster(evidence: &Evidence<'_>) -> Option<Advice> {
             let detail = phrase!("{0} of 16,384 slots have a primary that answers.", served);
             Some(Advice::new(Action, phrase!("The cluster is down"), detail, link))
         }
+        "ok" if let Some(node) = report.get(Field::CLUSTER_REFUSING_NODE) => {
+            let title = phrase!("Node {0} refuses the queries of this node", node);
+            let detail = phrase!("Set masteruser and masterauth to a user with +cluster|part.");
+            Some(Advice::new(Action, title, detail, link))
+        }
         "ok" if report.number(Field::CONNECTED_SLAVES) > 0.0 && voters * 2.0 <= size => {
             let needed = (size / 2.0).floor() + 1.0;
             let detail = phrase!(

@@ -165,6 +165,7 @@ names! {
         CLUSTER_LONE_PRIMARIES = "cluster_lone_primaries",
         CLUSTER_MIGRATIONS = "cluster_migrations",
         CLUSTER_OTHER_VOTERS = "cluster_other_voters",
+        CLUSTER_REFUSING_NODE = "cluster_refusing_node",
         CLUSTER_SIZE = "cluster_size",
         CLUSTER_SLOTS_ASSIGNED = "cluster_slots_assigned",
         CLUSTER_SLOTS_FAIL = "cluster_slots_fail",

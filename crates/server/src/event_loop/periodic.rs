@@ -89,6 +89,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
 
     engine.revisit_shards();
     ochre_engine::request::services::start_threads(engine);
+    ochre_engine::cluster::gather::tick(engine);
     compression::start_round(engine);
     if engine.failover.is_on() {
         failover::tick(engine, now_ms);

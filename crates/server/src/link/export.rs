@@ -438,9 +438,18 @@ impl Export {
 
         let engine = self.engine;
         let job = Arc::clone(&self.job);
+        let moving = loop {
+            if let Some(moving) = engine.cluster.move_gate.try_move(self.clock.now().steady_ms) {
+                break moving;
+            }
+            self.send_changes()?;
+            self.read_control()?;
+        };
+
         let began_us = self.clock.now().mono_us;
         engine.hold_slots(job.slots());
         let result = self.hand_over();
+        drop(moving);
         engine.release_slots(job.slots());
 
         let held_us = self.clock.now().mono_us - began_us;

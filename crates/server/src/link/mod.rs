@@ -12,6 +12,7 @@
 //! - [`role`]: the primary at the start.
 
 pub(crate) mod export;
+pub(crate) mod gather;
 pub(crate) mod group;
 pub(crate) mod migrate;
 pub(crate) mod node;

@@ -68,6 +68,23 @@ pub(crate) fn ask(
     Ok(client.ask(&request, TIMEOUT)?)
 }
 
+/// The host and the client port of a cluster node, and whether that port has TLS.
+pub(super) fn address_of(engine: &Engine, id: &NodeId) -> Result<(String, u16, bool), NodeError> {
+    let view = engine.cluster.handle().ok_or(NodeError::NoCluster)?.view();
+    let node = view.node(id).ok_or(NodeError::UnknownNode)?;
+    let settings = engine.settings();
+    let has_tls = node.tls_port > 0 && (settings.tls.cluster || node.port == 0);
+
+    // A node that has met no other does not know its address.
+    let host = match settings.bind.first().map(|it| it.trim_start_matches('-')) {
+        _ if !node.ip.is_empty() || *id != view.me().id => &node.ip,
+        None | Some("*" | "0.0.0.0") => "127.0.0.1",
+        Some("::*" | "::") => "::1",
+        Some(bound) => bound,
+    };
+    Ok((host.to_owned(), if has_tls { node.tls_port } else { node.port }, has_tls))
+}
+
 /// A blocking client of another cluster node.
 pub(super) struct NodeClient {
     pub(super) client: Client,
@@ -81,12 +98,8 @@ impl NodeClient {
         tls: &'static Tls,
         node: &NodeId,
     ) -> Result<Self, NodeError> {
-        let view = engine.cluster.handle().ok_or(NodeError::NoCluster)?.view();
-        let node = view.node(node).ok_or(NodeError::UnknownNode)?;
-        let settings = engine.settings().clone();
-        let has_tls = settings.tls.cluster && node.tls_port > 0;
-        let port = if has_tls { node.tls_port } else { node.port };
-        Self::dial(engine, has_tls.then_some(tls), &node.ip, port, TIMEOUT)
+        let (host, port, has_tls) = address_of(engine, node)?;
+        Self::dial(engine, has_tls.then_some(tls), &host, port, TIMEOUT)
     }
 
     /// Connects to an address, and authenticates with the replication credentials.

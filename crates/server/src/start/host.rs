@@ -655,6 +655,15 @@ impl Links for Process {
         crate::link::node::ask(engine, &self.listening.tls, node, command)
     }
 
+    fn connect_node(
+        &self,
+        engine: &Engine,
+        node: &NodeId,
+        timeout: std::time::Duration,
+    ) -> io::Result<Box<dyn ochre_engine::state::coordinators::NodeLink>> {
+        crate::link::gather::connect(engine, &self.listening.tls, node, timeout)
+    }
+
     fn migrate_connections(&self) -> usize {
         self.migrate_workers.count()
     }

@@ -220,6 +220,14 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub("myshardid", 2, ANY_TIME, "7.2.0", "Returns the ID of this node's shard.", "").tips(CHANGES),
     sub("nodes", 2, ANY_TIME, "3.0.0", "Lists all known nodes, in the format of nodes.conf.", "").with(Flags::INSPECTS).tips(CHANGES),
     sub(
+        "part",
+        -5,
+        MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT).union(Flags::CARRIES_PART),
+        "",
+        "Computes this node's part of a query for another node. For internal use.",
+        "protocol node-id message [argument ...]",
+    ),
+    sub(
         "rebalance",
         -2,
         MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
@@ -265,7 +273,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "setslot",
         -4,
-        MANAGES.union(Flags::MAY_REPLICATE),
+        MANAGES.union(Flags::MAY_REPLICATE).union(Flags::MOVES_SLOT),
         "3.0.0",
         "Assigns a hash slot to a node, or sets its migration state.",
         "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
@@ -375,6 +383,14 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "syncslots" => return moves::sync(cx, args, row, &view),
         "rebalance" => return rebalance::rebalance(cx, args, row, view),
         "slot-stats" => return stats::slot_stats(cx, args, &view),
+        "reset" => {
+            let services = &cx.engine.services;
+            return order(cx, args, row, |answers| {
+                if matches!(answers, [Answer::Ok]) {
+                    services.clear();
+                }
+            });
+        }
         _ => return order(cx, args, row, |_| {}),
     }
     Ok(())

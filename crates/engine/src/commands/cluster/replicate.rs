@@ -141,10 +141,11 @@ pub(super) fn request_pause(cx: &mut Context<'_>, row: &Row) {
     }
 }
 
-/// Sends a pending REQUEST-PAUSE if the replicas have caught up. Called at each ACK of the source.
+/// Sends a pending REQUEST-PAUSE if the replicas and the indexes have caught up. Called at each ACK of the source.
 pub(super) fn retry_pause(cx: &mut Context<'_>) {
     let is_met = |&mut offset: &mut u64| {
         AckWait { offset, local: None, replicas: Required::AllUp }.is_met(cx.engine)
+            && !cx.engine.services.all().iter().any(|service| service.is_behind())
     };
     if cx.session.pause_awaits.take_if(is_met).is_some() {
         push_syncslots(cx.out.buffer(), &["REQUEST-PAUSE"]);

@@ -172,6 +172,10 @@ fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
 
 pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
+    if cx.worker.runs_part() {
+        return Ok(());
+    }
+
     // The right to import slots includes their keys.
     if let Some(import) = &cx.session.import
         && matches!(row.run, Run::Data)

@@ -13,10 +13,12 @@ pub(crate) mod expression;
 mod functions;
 pub(crate) mod parse;
 mod reduce;
+mod split;
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use ochre_base::compat::Compat;
 use ochre_base::key_hasher::KeyHasher;
@@ -29,8 +31,9 @@ use self::reduce::{Reducer, State};
 use crate::commands::options::{self, allow_timeout};
 use crate::commands::results;
 use crate::hits::{CHUNK, Request};
+use crate::parts;
 use crate::query::profile::Profile;
-use crate::query::run::{Found, Hit, Matched, Page, Stored, TIMED_OUT};
+use crate::query::run::{Found, Hit, Matched, Page, Stored, Warning};
 use crate::schema::Selector;
 use crate::source::Source;
 use crate::value::Value;
@@ -44,7 +47,10 @@ struct Row {
     values: Vec<Value>,
     /// The fields of `LOAD *`.
     rest: Vec<(Vec<u8>, Value)>,
+    /// In a part: the document's name, which orders equal rows.
+    key: Option<Arc<[u8]>>,
 }
+ochre_command::wire_struct!(Row { values, rest, key });
 
 impl Row {
     #[inline]
@@ -107,7 +113,7 @@ impl Arrange {
         self.rows.sort_by(|a, b| {
             let mut orders =
                 self.keys.iter().map(|(at, down)| a.get(*at).sort_order(b.get(*at), *down));
-            orders.find(|order| order.is_ne()).unwrap_or(std::cmp::Ordering::Equal)
+            orders.find(|order| order.is_ne()).unwrap_or_else(|| a.key.cmp(&b.key))
         });
         self.rows.truncate(self.end());
     }
@@ -236,7 +242,12 @@ pub(crate) struct Pipeline {
     hits: Option<std::vec::IntoIter<Hit>>,
     /// The number of results, or of the last step's groups.
     total: usize,
-    pub(crate) warning: Option<&'static str>,
+    pub(crate) warning: Option<Warning>,
+    pub(crate) profiles: Vec<Profile>,
+    /// In a cluster: the command from which other nodes build the same pipeline.
+    command: Vec<Vec<u8>>,
+    /// The rows and groups go to a coordinator.
+    is_part: bool,
 }
 
 impl Pipeline {
@@ -246,13 +257,7 @@ impl Pipeline {
 
     /// Runs the query. With `counts`, the total includes the results behind a LIMIT. A pipeline that
     /// `is_paged` has a time limit for each page, so none of its steps runs yet.
-    pub(crate) fn find(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        profile: &mut Option<Profile>,
-        counts: bool,
-        is_paged: bool,
-    ) -> Result {
+    pub(crate) fn find(&mut self, ctx: &mut Ctx<'_>, counts: bool, is_paged: bool) -> Result {
         self.request.wanted.counts = counts;
         if let Some((_, near)) = &self.request.query.knn {
             self.request.wanted.order = near.yields.map(|at| (Stored::Distance(at), false));
@@ -261,8 +266,25 @@ impl Pipeline {
             self.narrow_query();
         }
 
-        let takes_rows = !is_paged && !self.reads_documents();
-        let Self { request, inputs, flow, .. } = self;
+        if self.is_split(ctx, is_paged) {
+            return self.find_split(ctx);
+        }
+
+        let parts = match parts::ask(ctx, &mut [&mut self.request])? {
+            Some(parts) => parts,
+            None => {
+                let found = self.find_here(ctx, !is_paged && !self.request.needs_merge())?;
+                parts::answer(ctx, found)?
+            }
+        };
+        self.begin(self.request.merge(ctx, parts, None));
+        Ok(())
+    }
+
+    /// Runs the query on this node. With `may_stream`, rows that need no document enter the steps at once.
+    fn find_here(&mut self, ctx: &mut Ctx<'_>, may_stream: bool) -> Result<Found> {
+        let takes_rows = may_stream && !self.reads_documents();
+        let Self { request, inputs, flow, is_part, .. } = self;
         let mut row = Row::default();
         let mut outcome = Ok(());
         let mut push = |result: Matched<'_>| {
@@ -274,17 +296,17 @@ impl Pipeline {
                 };
                 row.set(*column, value);
             }
+            row.key = is_part.then(|| Arc::clone(result.key()));
             outcome = flow.push(0, &mut row);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
 
-        let found = options::find_into(ctx, request, profile, takes_rows.then_some(&mut push))?;
+        let found = options::find(ctx, request, takes_rows.then_some(&mut push))?;
         // The time limit ends a step with an error.
-        if found.warning != Some(TIMED_OUT) {
+        if found.warning != Some(Warning::Timeout) {
             outcome?;
         }
-        self.begin(found);
-        Ok(())
+        Ok(found)
     }
 
     /// Lets the query leave out the results that the first SORTBY or LIMIT would drop.
@@ -312,6 +334,7 @@ impl Pipeline {
     pub(crate) fn begin(&mut self, found: Found) {
         self.total = found.total;
         self.warning = found.warning;
+        self.profiles = found.profiles;
         self.hits = Some(found.hits.into_iter());
     }
 
@@ -332,7 +355,7 @@ impl Pipeline {
             return outcome;
         }
         allow_timeout(data, self.warning)?;
-        self.warning = Some(TIMED_OUT);
+        self.warning = Some(Warning::Timeout);
         self.hits = None;
         Ok(())
     }
@@ -363,6 +386,10 @@ impl Pipeline {
         if hits.is_empty() {
             self.hits = None;
             self.finish(data.env.compat)?;
+        } else if self.reads_documents() && data.cluster().is_some() {
+            for mut row in self.read_from_owners(data, hits)? {
+                self.flow.push(0, &mut row)?;
+            }
         } else if self.reads_documents() {
             let selectors = (!self.loads_all).then_some(&self.loaded[..]);
             for (hit, source) in self.request.read(data, hits, selectors) {
@@ -379,10 +406,16 @@ impl Pipeline {
     fn row(&self, mut hit: Hit, source: Option<&Source>) -> Result<Row> {
         let loaded =
             source.map(|source| source.values(&hit.key, &self.loaded, self.dialect)).transpose()?;
-        let mut row = Row { values: Vec::with_capacity(self.inputs.len() + 2), rest: Vec::new() };
+        let mut row = Row {
+            values: Vec::with_capacity(self.inputs.len() + 2),
+            rest: Vec::new(),
+            key: self.is_part.then(|| Arc::clone(&hit.key)),
+        };
         for (column, input) in &self.inputs {
             let value = match input {
-                Input::Stored(at) => std::mem::take(&mut hit.values[*at]),
+                Input::Stored(at) => {
+                    hit.values.get_mut(*at).map(std::mem::take).unwrap_or_default()
+                }
                 Input::Loaded(at) => loaded.as_ref().map_or(Value::Missing, |all| all[*at].clone()),
                 Input::Key => Value::Text(hit.key.clone()),
             };
@@ -405,6 +438,7 @@ impl Pipeline {
                     sort.trim();
                     rows.extend(std::mem::take(&mut sort.rows).into_iter().skip(sort.skipped));
                 }
+                Step::Group(_) if self.is_part => {}
                 Step::Group(Group { reducers, groups, .. }) => {
                     self.total = groups.len();
                     self.flow.dropped = 0;
@@ -415,7 +449,7 @@ impl Pipeline {
                         values.extend(
                             reducers.iter().zip(states).map(|(it, state)| it.finish(state, compat)),
                         );
-                        rows.push(Row { values, rest: Vec::new() });
+                        rows.push(Row { values, ..Row::default() });
                     }
                 }
                 Step::Apply(..) | Step::Filter(_) => {}

@@ -109,7 +109,9 @@ impl<'a> Steps<'a> {
     ) -> Result<Pipeline> {
         let loads_all = self.loads_all;
         let schema = &index.schema();
-        let complete_fields = index.complete_fields();
+        // The nodes of a cluster must build the same pipeline, however far their scans are.
+        let complete_fields =
+            if options.cluster_command.is_some() { 0 } else { index.complete_fields() };
         let mut builder =
             Builder { schema, complete_fields, loads_all, columns: Columns::default() };
         for (name, stored) in computed {
@@ -130,7 +132,18 @@ impl<'a> Steps<'a> {
         let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
         let request = options.request(index, query, stored.contains(&Stored::Score), stored);
         let dialect = options.dialect;
+
+        // An alias may change while a cursor is open.
+        let mut command =
+            Vec::from_iter(options.cluster_command.into_iter().flatten().map(|it| it.to_vec()));
+        if let Some(name) = command.get_mut(1) {
+            name.clone_from(&index.name);
+        }
+
         Ok(Pipeline {
+            command,
+            is_part: false,
+            profiles: Vec::new(),
             request,
             dialect,
             inputs,

@@ -1,6 +1,7 @@
 //! The reducers of GROUPBY. All are exact. They skip rows without a value.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_u64};
@@ -47,7 +48,47 @@ pub(super) struct State {
     /// The sum of the squared distances to the mean (Welford).
     squares: f64,
     values: Vec<Value>,
+    /// In a part: the names of the documents that a first value or the items of a list come from.
+    keys: Vec<Arc<[u8]>>,
     distinct: BTreeSet<Value>,
+}
+ochre_command::wire_struct!(State { count, number, squares, values, keys; distinct });
+
+impl State {
+    /// Offers a candidate to FIRST_VALUE. The values are the best one so far, and then its sort key.
+    fn keep_first(
+        &mut self,
+        value: &Value,
+        sort_key: &Value,
+        name: Option<&Arc<[u8]>>,
+        by: Option<(usize, bool)>,
+    ) {
+        let is_descending = by.is_some_and(|(_, is_descending)| is_descending);
+        let order =
+            |best| sort_key.sort_order(best, is_descending).then(name.cmp(&self.keys.first()));
+
+        if self.values.get(1).is_none_or(|best| order(best).is_lt()) {
+            self.values = vec![value.clone(), sort_key.clone()];
+            self.keys = Vec::from_iter(name.cloned());
+        }
+    }
+
+    /// Draws a sample of `size` from two, as if from all their rows.
+    fn merge_samples(&mut self, other: Self, size: usize) {
+        let mut rng = Rng::new((self.count + other.count) as u64);
+        let mut pools =
+            [(self.count, std::mem::take(&mut self.values)), (other.count, other.values)];
+
+        while self.values.len() < size {
+            let is_second = rng.below((pools[0].0 + pools[1].0) as u64) >= pools[0].0 as u64;
+            let (left, values) = &mut pools[usize::from(is_second)];
+            if values.is_empty() {
+                return;
+            }
+            *left = left.saturating_sub(1);
+            self.values.push(values.swap_remove(rng.below(values.len() as u64) as usize));
+        }
+    }
 }
 
 impl Reducer {
@@ -110,12 +151,7 @@ impl Reducer {
             Kind::Count => state.count += 1,
             Kind::First(by) => {
                 let key = by.map_or(&Value::Null, |(column, _)| row.get(column));
-                let is_descending = by.is_some_and(|(_, is_descending)| is_descending);
-                // The state is the best value so far, and then its sort key.
-                let best_key = state.values.get(1);
-                if best_key.is_none_or(|best| key.sort_order(best, is_descending).is_lt()) {
-                    state.values = vec![value.clone(), key.clone()];
-                }
+                state.keep_first(value, key, row.key.as_ref(), by);
             }
             Kind::Sample(_) if value.is_absent() => {}
             Kind::Sample(size) => {
@@ -134,6 +170,9 @@ impl Reducer {
                 for item in items {
                     if state.distinct.insert(item.clone()) {
                         state.values.push(item.clone());
+                        if matches!(self.kind, Kind::List) {
+                            state.keys.extend(row.key.clone());
+                        }
                     }
                 }
             }
@@ -157,6 +196,42 @@ impl Reducer {
         }
     }
 
+    /// Adds the state that another node has for the same group.
+    pub(super) fn merge(&self, state: &mut State, other: State) {
+        let count = state.count + other.count;
+        match self.kind {
+            Kind::Min | Kind::Max | Kind::Deviation if other.count == 0 => {}
+            Kind::Min | Kind::Max => self.add_number(state, other.number),
+            Kind::Count | Kind::Sum | Kind::Average => state.number += other.number,
+            // Source: Chan, Golub and LeVeque, "Updating Formulae and a Pairwise Algorithm", 1979.
+            Kind::Deviation => {
+                let distance = other.number - state.number;
+                let share = other.count as f64 / count as f64;
+                state.squares += other.squares + distance * distance * state.count as f64 * share;
+                state.number += distance * share;
+            }
+            Kind::Quantile(_) => state.values.extend(other.values),
+            Kind::Sample(size) => state.merge_samples(other, size),
+            Kind::First(by) => {
+                if let [value, sort_key] = &other.values[..] {
+                    state.keep_first(value, sort_key, other.keys.first(), by);
+                }
+            }
+            Kind::CountDistinct => state.distinct.extend(other.values),
+            Kind::List => {
+                let ours = state.keys.drain(..).zip(state.values.drain(..));
+                let mut items =
+                    Vec::from_iter(ours.chain(other.keys.into_iter().zip(other.values)));
+                items.sort_by(|a, b| a.0.cmp(&b.0));
+
+                state.distinct.clear();
+                items.retain(|(_, item)| state.distinct.insert(item.clone()));
+                (state.keys, state.values) = items.into_iter().unzip();
+            }
+        }
+        state.count = count;
+    }
+
     pub(super) fn finish(&self, mut state: State, compat: Compat) -> Value {
         let count = state.count as f64;
         // Without any number, earlier versions give 0.
@@ -166,13 +241,13 @@ impl Reducer {
             Kind::Min if is_undefined => f64::INFINITY,
             Kind::Max if is_undefined => f64::NEG_INFINITY,
             Kind::Count => count,
-            Kind::CountDistinct => state.values.len() as f64,
+            Kind::CountDistinct => state.distinct.len() as f64,
             Kind::Sum | Kind::Min | Kind::Max => state.number,
             Kind::Average => state.number / count.max(1.0),
             Kind::Deviation => (state.squares / (count - 1.0).max(1.0)).sqrt(),
-            Kind::Quantile(_) if state.count == 0 => 0.0,
+            Kind::Quantile(_) if state.values.is_empty() => 0.0,
             Kind::Quantile(share) => {
-                let rank = ((share * count).ceil() as usize).clamp(1, state.count);
+                let rank = ((share * count).ceil() as usize).clamp(1, state.values.len());
                 return state.values.select_nth_unstable(rank - 1).1.clone();
             }
             Kind::List | Kind::Sample(_) => return Value::Array(state.values.into()),

@@ -14,7 +14,9 @@ use super::{
     NO_RIGHT, SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, check_rights, find,
     peek, service,
 };
+use crate::catalog::Revisions;
 use crate::index::Index;
+use crate::parts::change::{Kind, run as change};
 use crate::schema::{Schema, SchemaError};
 use crate::text;
 use crate::words::error;
@@ -28,94 +30,98 @@ const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]";
 const REPEATABLE: &str = "An idempotent variant that replication uses. For internal use.";
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] =
-    &[
-        catalog_write_spec("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
-            SINCE,
-            "Creates a search index on hashes or JSON documents.",
-            SCANS,
-            CREATE,
-        ),
-        catalog_write_spec("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
-            .with(GROWS)
-            .docs(SINCE, REPEATABLE, SCANS, CREATE),
-        catalog_write_spec("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
-            SINCE,
-            "Adds fields to the schema of an index.",
-            SCANS,
-            ALTER,
-        ),
-        catalog_write_spec("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
-            .with(GROWS)
-            .docs(SINCE, REPEATABLE, SCANS, ALTER),
-        drop_spec("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
-            SINCE,
-            "Drops an index. DD deletes its documents too.",
-            DROPS,
-            "index [DD]",
-        ),
-        drop_spec("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
-            SINCE,
-            REPEATABLE,
-            DROPS,
-            "index [DD]",
-        ),
-        drop_spec("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
-            SINCE,
-            "Drops an index, and deletes its documents.",
-            DROPS,
-            "index [KEEPDOCS]",
-        ),
-        drop_spec("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
-            SINCE,
-            REPEATABLE,
-            DROPS,
-            "index [KEEPDOCS]",
-        ),
-        catalog_write_spec("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails))
-            .with(GROWS)
-            .docs(SINCE, "Creates an alias for an index.", "O(1)", "alias index"),
-        catalog_write_spec("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes))
-            .with(GROWS)
-            .docs(SINCE, REPEATABLE, "O(1)", "alias index"),
-        catalog_write_spec("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    catalog_write_spec("ft.create", -5, |ctx| {
+        change(ctx, Kind::Create, |ctx| create(ctx, Repeated::Fails))
+    })
+    .with(GROWS)
+    .docs(SINCE, "Creates a search index on hashes or JSON documents.", SCANS, CREATE),
+    catalog_write_spec("ft._createifnx", -5, |ctx| {
+        change(ctx, Kind::Create, |ctx| create(ctx, Repeated::Passes))
+    })
+    .with(GROWS)
+    .docs(SINCE, REPEATABLE, SCANS, CREATE),
+    catalog_write_spec("ft.alter", -5, |ctx| {
+        change(ctx, Kind::Alter, |ctx| alter(ctx, Repeated::Fails))
+    })
+    .with(GROWS)
+    .docs(SINCE, "Adds fields to the schema of an index.", SCANS, ALTER),
+    catalog_write_spec("ft._alterifnx", -5, |ctx| {
+        change(ctx, Kind::Alter, |ctx| alter(ctx, Repeated::Passes))
+    })
+    .with(GROWS)
+    .docs(SINCE, REPEATABLE, SCANS, ALTER),
+    drop_spec("ft.dropindex", |ctx| {
+        change(ctx, Kind::Drop("dd"), |ctx| drop_index(ctx, Repeated::Fails, "dd"))
+    })
+    .docs(SINCE, "Drops an index. DD deletes its documents too.", DROPS, "index [DD]"),
+    drop_spec("ft._dropindexifx", |ctx| {
+        change(ctx, Kind::Drop("dd"), |ctx| drop_index(ctx, Repeated::Passes, "dd"))
+    })
+    .docs(SINCE, REPEATABLE, DROPS, "index [DD]"),
+    drop_spec("ft.drop", |ctx| {
+        change(ctx, Kind::Drop(""), |ctx| drop_index(ctx, Repeated::Fails, ""))
+    })
+    .docs(SINCE, "Drops an index, and deletes its documents.", DROPS, "index [KEEPDOCS]"),
+    drop_spec("ft._dropifx", |ctx| {
+        change(ctx, Kind::Drop(""), |ctx| drop_index(ctx, Repeated::Passes, ""))
+    })
+    .docs(SINCE, REPEATABLE, DROPS, "index [KEEPDOCS]"),
+    catalog_write_spec("ft.aliasadd", 3, |ctx| {
+        change(ctx, Kind::Alias, |ctx| add_alias(ctx, Repeated::Fails))
+    })
+    .with(GROWS)
+    .docs(SINCE, "Creates an alias for an index.", "O(1)", "alias index"),
+    catalog_write_spec("ft._aliasaddifnx", 3, |ctx| {
+        change(ctx, Kind::Alias, |ctx| add_alias(ctx, Repeated::Passes))
+    })
+    .with(GROWS)
+    .docs(SINCE, REPEATABLE, "O(1)", "alias index"),
+    catalog_write_spec("ft.aliasupdate", 3, |ctx| change(ctx, Kind::Alias, set_alias))
+        .with(GROWS)
+        .docs(
             SINCE,
             "Points an alias to an index, and creates the alias if needed.",
             "O(1)",
             "alias index",
         ),
-        catalog_write_spec("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
-            SINCE,
-            "Deletes an index alias.",
-            "O(1)",
-            "alias",
-        ),
-        catalog_write_spec("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
-            .docs(SINCE, REPEATABLE, "O(1)", "alias"),
-        catalog_write_spec("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
+    catalog_write_spec("ft.aliasdel", 2, |ctx| {
+        change(ctx, Kind::Alias, |ctx| remove_alias(ctx, Repeated::Fails))
+    })
+    .docs(SINCE, "Deletes an index alias.", "O(1)", "alias"),
+    catalog_write_spec("ft._aliasdelifx", 2, |ctx| {
+        change(ctx, Kind::Alias, |ctx| remove_alias(ctx, Repeated::Passes))
+    })
+    .docs(SINCE, REPEATABLE, "O(1)", "alias"),
+    catalog_write_spec("ft.synupdate", -4, |ctx| change(ctx, Kind::Alter, add_synonyms))
+        .with(GROWS)
+        .docs(
             SINCE,
             "Adds terms to a synonym group.",
             SCANS,
             "index group [SKIPINITIALSCAN] term [term ...]",
         ),
-        catalog_read_spec("ft.syndump", 2, list_synonyms).docs(
+    catalog_read_spec("ft.syndump", 2, list_synonyms).docs(
+        SINCE,
+        "Lists the synonym groups of each word.",
+        "O(N)",
+        "index",
+    ),
+    catalog_read_spec("ft.debug", 3, time_left)
+        .also(Categories::ADMIN.union(Categories::DANGEROUS))
+        .docs(
             SINCE,
-            "Lists the synonym groups of each word.",
-            "O(N)",
-            "index",
+            "Returns the time to live of a temporary index, in seconds.",
+            "O(1)",
+            "TTL index",
         ),
-        catalog_read_spec("ft.debug", 3, time_left)
-            .also(Categories::ADMIN.union(Categories::DANGEROUS))
-            .docs(
-                SINCE,
-                "Returns the time to live of a temporary index, in seconds.",
-                "O(1)",
-                "TTL index",
-            ),
-        catalog_read_spec("ft._list", -1, list)
-            .also(Categories::ADMIN.union(Categories::SLOW))
-            .docs(SINCE, "Lists the search indexes.", "O(N)", ""),
-    ];
+    catalog_read_spec("ft._list", -1, list).also(Categories::ADMIN.union(Categories::SLOW)).docs(
+        SINCE,
+        "Lists the search indexes.",
+        "O(N)",
+        "",
+    ),
+];
 
 const fn drop_spec(name: &'static str, run: ochre_command::spec::Handler) -> CommandSpec {
     catalog_write_spec(name, -2, run)
@@ -128,7 +134,7 @@ const AWAITED_KEYS_MAX: usize = 1000;
 
 /// The outcome of a command whose change has already been made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Repeated {
+pub(crate) enum Repeated {
     Fails,
     Passes,
 }
@@ -156,7 +162,7 @@ fn scan_again(ctx: &mut Ctx<'_>, index: &Index) -> Result {
     Ok(())
 }
 
-fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+pub(crate) fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let name = ctx.arg(1);
     let catalog = service(ctx)?.catalog();
     if ctx.db() != 0 {
@@ -183,7 +189,7 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
 }
 
 /// FT.ALTER. All keys are indexed again, with or without SKIPINITIALSCAN.
-fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+pub(crate) fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let mut args = Cursor::new(ctx.args, 2);
     args.take("skipinitialscan");
@@ -213,7 +219,14 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     let Some(index) = find(ctx, ctx.arg(1))? else {
         return repeated.reply(ctx, error!("Unknown Index name"));
     };
-    let search = service(ctx)?;
+    let deletes = deletes_documents(ctx, &index, deletes)?;
+    service(ctx)?.drop_index(&mut ctx.data, &index, deletes)?;
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Whether [`drop_index`] deletes the documents. Fails if the caller may not do that.
+pub(crate) fn deletes_documents(ctx: &Ctx<'_>, index: &Index, deletes: &str) -> Result<bool> {
     let option = ctx.args.get(2).copied().unwrap_or_default();
     if ctx.args.len() > 3
         || !["", "dd", "keepdocs", "_forcekeepdocs"].iter().any(|known| is(option, known))
@@ -225,9 +238,7 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     if deletes {
         check_deletion(ctx, &index.schema())?;
     }
-    search.drop_index(&mut ctx.data, &index, deletes)?;
-    ctx.reply.ok();
-    Ok(())
+    Ok(deletes)
 }
 
 /// Fails unless the caller may delete all keys that a schema covers.
@@ -244,7 +255,7 @@ fn add_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     set_alias(ctx)
 }
 
-fn set_alias(ctx: &mut Ctx<'_>) -> Result {
+pub(crate) fn set_alias(ctx: &mut Ctx<'_>) -> Result {
     let alias = ctx.arg(1);
     let name = ctx.arg(2);
     // The user also needs the rights for the index that the alias names now.
@@ -257,9 +268,16 @@ fn set_alias(ctx: &mut Ctx<'_>) -> Result {
     log_and_reply(ctx, "FT.ALIASUPDATE", &[alias, name])
 }
 
-fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+pub(crate) fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let search = service(ctx)?;
     let alias = ctx.arg(1);
+    if ctx.data.env.is_replayed
+        && let Some(revisions) = Revisions::in_alias(alias)
+    {
+        search.change(|catalog| catalog.set_revisions(&revisions));
+        return log_and_reply(ctx, "FT._ALIASDELIFX", &[alias]);
+    }
+
     if find(ctx, alias)?.is_none() || !search.catalog().aliases.contains_key(alias) {
         return repeated.reply(ctx, error!("Alias does not exist"));
     }
@@ -267,7 +285,7 @@ fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     log_and_reply(ctx, "FT._ALIASDELIFX", &[alias])
 }
 
-fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
+pub(crate) fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let group = ctx.arg(2);
     let mut args = Cursor::new(ctx.args, 3);

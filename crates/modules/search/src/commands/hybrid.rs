@@ -21,10 +21,13 @@ use ochre_command::{Ctx, Cursor};
 use ochre_vector::index::Metric;
 
 use super::options::{self, QueryOptions};
+use super::profile::Profiling;
 use super::{queried, query_spec, results};
 use crate::aggregate::Pipeline;
 use crate::aggregate::parse::Steps;
+use crate::hits::Request;
 use crate::index::Index;
+use crate::parts;
 use crate::query::run::{Found, Hit, Page, Stored};
 use crate::query::score::Scorer;
 use crate::query::{Clause, Node, Query};
@@ -34,15 +37,17 @@ use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] =
-    &[query_spec("ft.hybrid", -7, hybrid).also(Categories::READ).docs(
-        "8.4.0",
-        "Combines the results of a text query and a vector query.",
-        "O(N) in the number of matches",
-        "index SEARCH query [SCORER scorer] [YIELD_SCORE_AS name] VSIM field vector \
+    &[query_spec("ft.hybrid", -7, |ctx| parts::query(ctx, |ctx| hybrid(ctx, 2, None)))
+        .also(Categories::READ)
+        .docs(
+            "8.4.0",
+            "Combines the results of a text query and a vector query.",
+            "O(N) in the number of matches",
+            "index SEARCH query [SCORER scorer] [YIELD_SCORE_AS name] VSIM field vector \
      [<KNN | RANGE> count option [option ...]] [FILTER filter] [YIELD_SCORE_AS name] \
      [COMBINE <RRF | LINEAR> count option [option ...]] [LOAD count field [field ...]] \
      [LIMIT offset num] PARAMS count name value [name value ...] [TIMEOUT timeout]",
-    )];
+        )];
 
 /// The keywords of the two queries of FT.HYBRID.
 const LISTS: [&str; 2] = ["SEARCH", "VSIM"];
@@ -272,15 +277,18 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
     }
 }
 
-fn hybrid(ctx: &mut Ctx<'_>) -> Result {
+/// Runs FT.HYBRID with the word SEARCH in argument `at`. Fills in the profile, if there is one.
+pub(super) fn hybrid(ctx: &mut Ctx<'_>, at: usize, mut profile: Option<&mut Profiling>) -> Result {
     let began_ns = ctx.data.env.server.ticks_ns();
     let index = queried(ctx)?;
-    let mut args = Cursor::new(ctx.args, 2);
+    let mut args = Cursor::new(ctx.args, at);
     let mut aliases = Aliases::default();
     let mut options = QueryOptions::new(ctx);
     // Dialect 1 has no parameters, and the vector is one.
     options.dialect = options.dialect.max(2);
     options.scorer = Scorer::Bm25Std;
+    options.profiled_since_ns = profile.as_ref().map(|it| it.began_ns);
+
     let text = expect(&mut args, "SEARCH")?;
     take_alias(&mut args, &mut aliases.text)?;
     // YIELD_SCORE_AS may come before or after SCORER.
@@ -305,6 +313,7 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     named.extend(aliases.fused.map(|name| (name, Stored::Score)));
     let mut pipeline =
         steps.build(&index, Query { root, knn: None, yields: Vec::new() }, &named, &options)?;
+    pipeline.read_if_asked(ctx)?;
 
     let stored = pipeline.request.wanted.values.clone();
     let mut query = options.query(&index, text)?;
@@ -313,17 +322,18 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
     let (query, metric) = similar.query(&index, &options)?;
     let by_vector =
         options.request(&index, query, false, [&stored[..], &[Stored::Distance(0)]].concat());
+
     let mut lists = [Vec::new(), Vec::new()];
     let mut warnings = Vec::new();
-    let orders = [(Stored::Score, true), (Stored::Distance(0), false)];
-    for (list, mut request) in [by_text, by_vector].into_iter().enumerate() {
-        request.wanted.order = Some(orders[list]);
-        request.wanted.page = Page::first(fusion.window);
-        request.wanted.counts = false;
-        let found = options::find(ctx, &request, &mut None)?;
-        warnings.extend(found.warning.map(|text| format!("{text} ({})", LISTS[list])));
+    for (list, found) in find_lists(ctx, by_text, by_vector, fusion.window)?.into_iter().enumerate()
+    {
+        warnings.extend(found.warning.map(|it| format!("{} ({})", it.text(), LISTS[list])));
         lists[list] = found.hits;
+        if let Some(profile) = &mut profile {
+            profile.record(found.profiles, found.warning);
+        }
     }
+
     // The distance was requested as an extra last value. Without it, both lists have the same
     // columns.
     for hit in &mut lists[1] {
@@ -332,12 +342,38 @@ fn hybrid(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let hits = fusion.fuse(lists, &stored);
-    pipeline.begin(Found { total: hits.len(), hits, warning: None });
+    pipeline.begin(Found { total: hits.len(), hits, ..Found::default() });
     pipeline.run(&mut ctx.data)?;
-    warnings.extend(pipeline.warning.map(str::to_owned));
+    warnings.extend(pipeline.warning.map(|it| it.text().to_owned()));
 
     write_results(ctx, &mut pipeline, &warnings, began_ns);
     Ok(())
+}
+
+/// Finds the first `window` results of both queries.
+fn find_lists(
+    ctx: &mut Ctx<'_>,
+    mut by_text: Request,
+    mut by_vector: Request,
+    window: usize,
+) -> Result<[Found; 2]> {
+    by_text.wanted.order = Some((Stored::Score, true));
+    by_vector.wanted.order = Some((Stored::Distance(0), false));
+    let mut requests = [&mut by_text, &mut by_vector];
+    for request in &mut requests {
+        request.wanted.page = Page::first(window);
+        request.wanted.counts = false;
+    }
+
+    let parts = match parts::ask(ctx, &mut requests)? {
+        Some(parts) => parts,
+        None => {
+            let both = (options::find(ctx, &by_text, None)?, options::find(ctx, &by_vector, None)?);
+            parts::answer(ctx, both)?
+        }
+    };
+    let (texts, vectors) = parts.into_iter().unzip();
+    Ok([by_text.merge(ctx, texts, None), by_vector.merge(ctx, vectors, None)])
 }
 
 fn write_results(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, warnings: &[String], began_ns: u64) {

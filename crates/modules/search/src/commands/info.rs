@@ -1,10 +1,7 @@
 //! FT.INFO. It has the fields of RediSearch 2.10 in their order, because some clients read by position.
-//! Ochre's own field comes last.
-
-use std::sync::atomic::Ordering::SeqCst;
+//! Ochre's own field comes last. In a cluster, the figures are the sums of all parts.
 
 use ochre_base::compat::Compat;
-use ochre_base::token::Stop;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
 use ochre_command::spec::CommandSpec;
@@ -13,47 +10,34 @@ use super::item::Item::{self, Bulk, Count, List, Map, Real};
 use super::item::{Pairs, word};
 use super::{SINCE, UNKNOWN, find, index_read_spec, service};
 use crate::aggregate::cursors::CURSORS_MAX;
-use crate::column::Column;
-use crate::contents::Contents;
-use crate::index::{Failures, Index, Statistics};
-use crate::postings::Totals;
+use crate::figures::Figures;
+use crate::index::Failures;
+use crate::parts;
 use crate::schema::{Field, Kind, Schema, Vector};
 
 /// Specs of the commands in this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[index_read_spec("ft.info", 2, info).docs(
-    SINCE,
-    "Returns the schema, size and indexing progress of an index.",
-    "O(N) in the number of fields",
-    "index",
-)];
-
-/// Nanoseconds that FT.INFO spends on an unfinished index scan, so that a small index is complete
-/// at once.
-const SCAN_NS: u64 = 20_000_000;
+pub(super) const COMMANDS: &[CommandSpec] =
+    &[index_read_spec("ft.info", 2, |ctx| parts::query(ctx, info)).docs(
+        SINCE,
+        "Returns the schema, size and indexing progress of an index.",
+        "O(N) in the number of fields",
+        "index",
+    )];
 
 fn info(ctx: &mut Ctx<'_>) -> Result {
     let search = service(ctx)?;
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
-    let server = ctx.data.env.server;
-    let deadline = server.ticks_ns() + SCAN_NS;
-    match search.continue_scan(&mut ctx.data, &index, &|| server.ticks_ns() < deadline) {
-        // A paused scan shows as unfinished.
-        Ok(()) | Err(Stop::MaxMemory) => {}
-        Err(reason) => return Err(reason.into()),
-    }
-    search.refresh_writes(&mut ctx.data, &index);
+    let parts = parts::of_all(ctx, &index, |ctx| Figures::of(search, &mut ctx.data, &index))?;
+    let figures = &parts.into_iter().fold(Figures::default(), Figures::plus);
 
-    // The progress is read first, so that a complete index never shows too few documents.
     let schema = &*index.schema();
-    let is_scanning = index.is_scanning();
-    let progress = if is_scanning { index.scan.progress().min(0.99) } else { 1.0 };
     let mut pairs = vec![
         ("index_name", word(&index.name)),
         ("index_options", List(schema.options.iter().map(word).collect())),
         ("index_definition", definition(schema, ctx.data.env.compat)),
         ("attributes", List(schema.fields.iter().map(attribute).collect())),
     ];
-    pairs.extend(sizes(schema, &index.read()));
+    pairs.extend(sizes(figures));
 
     let (all, own) = search.cursors.counts(&index.name);
     let cursors = [
@@ -63,15 +47,13 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
         ("index_total", own),
     ];
 
-    let statistics = index.statistics.lock();
-    pairs.extend(activity(&index, &statistics, is_scanning, progress));
+    pairs.extend(activity(figures));
     pairs.push(("cursor_stats", Map(cursors.map(|(name, count)| (name, Count(count))).into())));
     if schema.has_own_stop_words {
         pairs.push(("stopwords_list", List(schema.stop_words.iter().cloned().map(Bulk).collect())));
     }
-    pairs.extend(errors(schema, &statistics));
-    drop(statistics);
-    pairs.push(("unlinked_vectors", Count(index.gauges.unlinked.load(SeqCst))));
+    pairs.extend(errors(schema, figures));
+    pairs.push(("unlinked_vectors", Count(figures.unlinked)));
 
     Map(pairs).write(&mut ctx.reply);
     Ok(())
@@ -138,42 +120,29 @@ fn attribute(field: &Field) -> Item {
     Item::Field(pairs.collect(), field.flags.iter().map(|flag| word(flag.name())).collect())
 }
 
-fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
+fn sizes(figures: &Figures) -> Pairs {
     let megabytes = |bytes: usize| Real(bytes as f64 / f64::from(1 << 20));
     // An empty index has `nan`, as in RediSearch.
     let ratio = |a: usize, b: usize| Real(if b == 0 { f64::NAN } else { a as f64 / b as f64 });
-    let postings = |figure: fn(Totals) -> usize| -> usize {
-        contents.dictionaries().map(|it| figure(it.totals())).sum()
-    };
-    let columns =
-        |figure: fn(&Column) -> usize| -> usize { contents.columns.iter().map(figure).sum() };
-
-    let docs = contents.len() - contents.tombstones().count();
-    let records = postings(|it| it.postings) + columns(Column::number_count);
-    let inverted = postings(|it| it.bytes) + columns(Column::number_bytes);
-    let positions = postings(|it| it.positions);
-    let position_bytes = postings(|it| it.position_bytes);
-    let tags = contents.dictionaries().skip(1).map(|it| it.term_bytes()).sum();
-    let fields = schema.fields.iter().zip(&contents.columns);
-    let shapes = fields.filter(|(field, _)| matches!(field.kind, Kind::Shape { .. }));
-    let shapes = shapes.map(|(_, column)| column.cell_bytes()).sum();
+    let Figures { docs, records, inverted_bytes: inverted, positions, position_bytes, .. } =
+        *figures;
 
     vec![
         ("num_docs", Count(docs)),
         ("max_doc_id", Count(docs)),
-        ("num_terms", Count(contents.words.len())),
+        ("num_terms", Count(figures.terms)),
         ("num_records", Count(records)),
         ("inverted_sz_mb", megabytes(inverted)),
-        ("vector_index_sz_mb", megabytes(contents.vectors().map(|it| it.heap_bytes()).sum())),
-        ("total_inverted_index_blocks", Count(postings(|it| it.blocks))),
+        ("vector_index_sz_mb", megabytes(figures.vector_bytes)),
+        ("total_inverted_index_blocks", Count(figures.blocks)),
         ("offset_vectors_sz_mb", megabytes(position_bytes)),
-        ("doc_table_size_mb", megabytes(contents.doc_bytes())),
-        ("sortable_values_size_mb", megabytes(columns(Column::cell_bytes) - shapes)),
-        ("key_table_size_mb", megabytes(contents.key_bytes())),
-        ("tag_overhead_sz_mb", megabytes(tags)),
-        ("text_overhead_sz_mb", megabytes(contents.words.term_bytes())),
-        ("total_index_memory_sz_mb", megabytes(contents.bytes())),
-        ("geoshapes_sz_mb", megabytes(shapes)),
+        ("doc_table_size_mb", megabytes(figures.doc_bytes)),
+        ("sortable_values_size_mb", megabytes(figures.sortable_bytes)),
+        ("key_table_size_mb", megabytes(figures.key_bytes)),
+        ("tag_overhead_sz_mb", megabytes(figures.tag_bytes)),
+        ("text_overhead_sz_mb", megabytes(figures.term_bytes)),
+        ("total_index_memory_sz_mb", megabytes(figures.bytes)),
+        ("geoshapes_sz_mb", megabytes(figures.shape_bytes)),
         ("records_per_doc_avg", ratio(records, docs)),
         ("bytes_per_record_avg", ratio(inverted, records)),
         ("offsets_per_term_avg", ratio(positions, records)),
@@ -181,11 +150,7 @@ fn sizes(schema: &Schema, contents: &Contents) -> Pairs {
     ]
 }
 
-fn failed(statistics: &Statistics) -> u64 {
-    statistics.failures.values().map(|failures| failures.count).sum()
-}
-
-fn activity(index: &Index, statistics: &Statistics, is_scanning: bool, progress: f64) -> Pairs {
+fn activity(figures: &Figures) -> Pairs {
     // A change frees its memory at once, so no collector ever runs.
     let collector = [
         "bytes_collected",
@@ -198,18 +163,24 @@ fn activity(index: &Index, statistics: &Statistics, is_scanning: bool, progress:
     ];
     let figure = |name: &str| Real(if name.starts_with("average") { f64::NAN } else { 0.0 });
     vec![
-        ("hash_indexing_failures", Count(failed(statistics) as usize)),
-        ("total_indexing_time", Real(index.gauges.indexing_ns.load(SeqCst) as f64 / 1e6)),
-        ("indexing", Count(is_scanning.into())),
-        ("percent_indexed", Real(progress)),
-        ("number_of_uses", Count(statistics.queries.iter().sum::<u64>() as usize)),
+        (
+            "hash_indexing_failures",
+            Count(figures.failures.iter().map(|(_, it)| it.count as usize).sum()),
+        ),
+        ("total_indexing_time", Real(figures.indexing_ns as f64 / 1e6)),
+        ("indexing", Count((figures.unscanned > 0.0).into())),
+        ("percent_indexed", Real(1.0 - figures.unscanned / figures.parts as f64)),
+        ("number_of_uses", Count(figures.queries.iter().sum::<u64>() as usize)),
         ("cleaning", Count(0)),
         ("gc_stats", Map(collector.map(|name| (name, figure(name))).into())),
     ]
 }
 
-fn errors(schema: &Schema, statistics: &Statistics) -> Pairs {
-    let errors = |count: u64, last: Option<&Failures>| {
+fn errors(schema: &Schema, figures: &Figures) -> Pairs {
+    let errors = |field: Option<usize>| {
+        let chosen = figures.failures.iter().filter(|(at, _)| field.is_none_or(|it| it == *at));
+        let count: u64 = chosen.clone().map(|(_, it)| it.count).sum();
+        let last: Option<&Failures> = chosen.map(|(_, it)| it).next_back();
         Map(vec![
             ("indexing failures", Count(count as usize)),
             ("last indexing error", word(last.map_or("N/A", |last| &last.reason))),
@@ -222,22 +193,19 @@ fn errors(schema: &Schema, statistics: &Statistics) -> Pairs {
 
     let fields = schema.fields.iter().enumerate().map(|(at, field)| {
         let mut pairs = names(field);
-        let own = statistics.failures.get(&at);
-        pairs.push(("Index Errors", errors(own.map_or(0, |own| own.count), own)));
+        pairs.push(("Index Errors", errors(Some(at))));
         Map(pairs)
     });
-    let dialects =
-        ["dialect_1", "dialect_2", "dialect_3", "dialect_4"].into_iter().zip(statistics.queries);
+    let dialects = ["dialect_1", "dialect_2", "dialect_3", "dialect_4"]
+        .into_iter()
+        .zip(figures.queries.iter().copied());
 
     vec![
         (
             "dialect_stats",
             Map(dialects.map(|(name, count)| (name, Count((count > 0).into()))).collect()),
         ),
-        (
-            "Index Errors",
-            errors(failed(statistics), statistics.failures.get(&statistics.last_failed)),
-        ),
+        ("Index Errors", errors(None)),
         ("field statistics", List(fields.collect())),
     ]
 }

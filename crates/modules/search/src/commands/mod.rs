@@ -1,10 +1,10 @@
 //! The FT.* commands, and what they share.
 //!
 //! Indexes belong to database 0. A user needs the right to read all prefixes of an index for any
-//! command that names it. Cluster mode has no indexes, because a query would see one node only.
+//! command that names it. In a cluster, the handlers run through [`crate::parts`].
 
 mod aggregate;
-mod definitions;
+pub(crate) mod definitions;
 mod documents;
 mod hybrid;
 mod info;
@@ -13,7 +13,7 @@ pub(crate) mod options;
 mod profile;
 pub(crate) mod results;
 mod search;
-mod spelling;
+pub(crate) mod spelling;
 mod suggest;
 
 use std::sync::Arc;
@@ -30,6 +30,7 @@ use crate::words::{error, shown};
 /// All command tables.
 pub(crate) const TABLES: &[&[CommandSpec]] = &[
     aggregate::COMMANDS,
+    crate::parts::catalog::COMMANDS,
     definitions::COMMANDS,
     documents::COMMANDS,
     hybrid::COMMANDS,
@@ -40,14 +41,13 @@ pub(crate) const TABLES: &[&[CommandSpec]] = &[
     suggest::COMMANDS,
 ];
 
-const SINCE: &str = "8.0.0";
+pub(crate) const SINCE: &str = "8.0.0";
 const UNKNOWN: ReplyError = ReplyError::fixed("Unknown index name");
-const NOT_IN_CLUSTER: &str = "ERR search indexes are not supported in cluster mode";
 const NO_RIGHT: ReplyError =
     ReplyError::fixed("NOPERM User does not have the required permissions to query the index");
 
 /// The spec of a command that reads only definitions.
-const fn catalog_read_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+pub(crate) const fn catalog_read_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::READONLY, Group::Module, run).extent(Extent::Arguments)
 }
 
@@ -55,7 +55,7 @@ const fn catalog_read_spec(name: &'static str, arity: i32, run: Handler) -> Comm
 const fn index_read_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     catalog_read_spec(name, arity, run)
         .with(Flags::WALKS_SHARDS.union(Flags::QUERY))
-        .cluster_error(NOT_IN_CLUSTER)
+        .with(Flags::ALL_NODES)
 }
 
 /// The spec of a query command, which waits until the index in argument 1 is complete.
@@ -64,18 +64,22 @@ const fn query_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec
 }
 
 /// The spec of a command that changes definitions. Such a command locks all shards.
-const fn catalog_write_spec(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+pub(crate) const fn catalog_write_spec(
+    name: &'static str,
+    arity: i32,
+    run: Handler,
+) -> CommandSpec {
     CommandSpec::new(name, arity, Flags::WRITE.union(Flags::ALL_KEYS), Group::Module, run)
         .extent(Extent::Arguments)
-        .cluster_error(NOT_IN_CLUSTER)
+        .with(Flags::ALL_NODES)
 }
 
-fn service<'a>(ctx: &Ctx<'a>) -> Result<&'a Search> {
+pub(crate) fn service<'a>(ctx: &Ctx<'a>) -> Result<&'a Search> {
     ctx.data.service().ok_or(ReplyError::fixed("ERR this server has no search"))
 }
 
 /// Fails unless the caller may read all keys that a schema covers.
-fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
+pub(crate) fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
     let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_replayed);
     let may_read = user.is_none_or(|user| schema.prefixes.iter().all(|it| user.reads_prefix(it)));
     if may_read { Ok(()) } else { Err(NO_RIGHT) }
@@ -91,7 +95,7 @@ fn find(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
 }
 
 /// The index with this name or alias. Unlike [`find`], leaves the timer of a temporary index alone.
-fn peek(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
+pub(crate) fn peek(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
     let index = service(ctx)?.catalog().find(name).filter(|_| ctx.db() == 0).cloned();
     if let Some(index) = &index {
         check_rights(ctx, &index.schema())?;

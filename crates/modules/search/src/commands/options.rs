@@ -8,13 +8,13 @@ use ochre_base::module_settings::ModuleSettings;
 use ochre_base::token;
 use ochre_command::Data;
 use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::parts::Role;
 use ochre_command::{Ctx, Cursor};
 
 use super::service;
 use crate::hits::Request;
 use crate::index::{Definition, Index};
-use crate::query::profile::Profile;
-use crate::query::run::{Found, Limits, Page, Sink, Stored, TIMED_OUT, Wanted};
+use crate::query::run::{Found, Limits, Page, Sink, Stored, Wanted, Warning};
 use crate::query::score::Scorer;
 use crate::query::{self, Clause, Grammar, Query, Window};
 use crate::schema::FieldMask;
@@ -42,11 +42,16 @@ pub(crate) struct QueryOptions<'a> {
     timeout_ms: Option<u64>,
     /// WITHCOUNT gives true, and WITHOUTCOUNT false.
     pub(crate) counts: Option<bool>,
+    /// See [`Request::profiled_since_ns`].
+    pub(crate) profiled_since_ns: Option<u64>,
+    /// The whole command, in a cluster.
+    pub(crate) cluster_command: Option<&'a [&'a [u8]]>,
+    is_part: bool,
 }
 
 impl<'a> QueryOptions<'a> {
     /// The defaults of this server.
-    pub(crate) fn new(ctx: &Ctx<'_>) -> Self {
+    pub(crate) fn new(ctx: &Ctx<'a>) -> Self {
         let settings = ctx.data.env.limits.modules;
         Self {
             settings,
@@ -67,6 +72,9 @@ impl<'a> QueryOptions<'a> {
             payload: &[],
             timeout_ms: None,
             counts: None,
+            profiled_since_ns: None,
+            cluster_command: ctx.data.env.server.is_in_cluster().then_some(ctx.args),
+            is_part: matches!(ctx.data.work.role, Role::Part(_)),
         }
     }
 
@@ -148,7 +156,9 @@ impl<'a> QueryOptions<'a> {
         values: Vec<Stored>,
     ) -> Request {
         let ModuleSettings { prefix_min, expansions_max, query_timeout_ms, .. } = self.settings;
-        index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
+        if !self.is_part {
+            index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
+        }
 
         let wanted = Wanted {
             scorer: is_scored.then_some(self.scorer),
@@ -160,6 +170,8 @@ impl<'a> QueryOptions<'a> {
             order: None,
             page: Page::first(usize::MAX),
             counts: true,
+            takes_any_order: false,
+            statistics: None,
         };
         Request {
             index: Arc::clone(index),
@@ -168,29 +180,17 @@ impl<'a> QueryOptions<'a> {
             wanted,
             timeout_ms: self.timeout_ms.unwrap_or(query_timeout_ms),
             refresh_timeout_ms: self.timeout_ms.unwrap_or(0),
+            profiled_since_ns: self.profiled_since_ns,
         }
     }
 }
 
-/// Runs a request, and returns its hits. Fails on a timeout if the server is configured to.
-pub(super) fn find(
-    ctx: &mut Ctx<'_>,
-    request: &Request,
-    profile: &mut Option<Profile>,
-) -> Result<Found> {
-    find_into(ctx, request, profile, None)
-}
-
-/// Like [`find`]. With a sink, that gets the results instead.
-pub(crate) fn find_into(
-    ctx: &mut Ctx<'_>,
-    request: &Request,
-    profile: &mut Option<Profile>,
-    sink: Option<Sink<'_>>,
-) -> Result<Found> {
-    let found = request.find(service(ctx)?, &mut ctx.data, &ctx.args[2..], profile.as_mut(), sink);
+/// Runs a request on this node. With a sink, that gets the results instead of the hits. Fails on a timeout
+/// if the server is configured to.
+pub(crate) fn find(ctx: &mut Ctx<'_>, request: &Request, sink: Option<Sink<'_>>) -> Result<Found> {
+    let found = request.find(service(ctx)?, &mut ctx.data, &ctx.args[2..], sink);
     token::check()?;
-    if found.warning == Some(TIMED_OUT) {
+    if found.warning == Some(Warning::Timeout) {
         allow_timeout(&ctx.data, None)?;
     }
     Ok(found)
@@ -198,14 +198,14 @@ pub(crate) fn find_into(
 
 /// Counts a query that its time limit cuts short, unless the `earlier` warning shows that it is
 /// counted. Fails if the server is configured to answer with an error instead of partial results.
-pub(crate) fn allow_timeout(data: &Data<'_>, earlier: Option<&str>) -> Result {
+pub(crate) fn allow_timeout(data: &Data<'_>, earlier: Option<Warning>) -> Result {
     if let Some(search) = data.service::<Search>()
-        && earlier != Some(TIMED_OUT)
+        && earlier != Some(Warning::Timeout)
     {
         search.timeouts.fetch_add(1, Ordering::Relaxed);
     }
     if data.env.limits.modules.fails_on_timeout {
-        Err(ReplyError::fixed(TIMED_OUT))
+        Err(ReplyError::fixed(Warning::Timeout.text()))
     } else {
         Ok(())
     }

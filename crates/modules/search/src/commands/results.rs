@@ -7,6 +7,7 @@
 
 use ochre_command::Reply;
 
+use crate::query::run::Warning;
 use crate::value::Value;
 
 /// Begins a reply of `count` results. In RESP2, each result has `elements` elements. In RESP3, the
@@ -61,12 +62,12 @@ pub(crate) fn row(reply: &mut Reply<'_>, pairs: &[(&Vec<u8>, &Value)]) {
     }
 }
 
-pub(crate) fn end(reply: &mut Reply<'_>, warning: Option<&str>) {
+pub(crate) fn end(reply: &mut Reply<'_>, warning: Option<Warning>) {
     if reply.is_resp3() {
         reply.status("warning");
         reply.array(warning.iter().len());
         if let Some(warning) = warning {
-            reply.status(warning);
+            reply.status(warning.text());
         }
     }
 }

@@ -1,20 +1,20 @@
 //! FT.SEARCH and FT.EXPLAIN.
 
-use std::cmp::Ordering;
-
 use ochre_base::token::{self, Deadline};
 use ochre_command::outcome::Result;
 use ochre_command::spec::{Categories, CommandSpec};
 use ochre_command::{Ctx, Cursor, Reply};
 
 use super::options::{self, QueryOptions};
+use super::profile::Profiling;
 use super::{SINCE, catalog_read_spec, queried, query_spec, results};
 use crate::highlight::{self, Highlighter};
 use crate::hits::{CHUNK, Request};
 use crate::index::Index;
+use crate::merge::by_value;
+use crate::parts;
 use crate::query::explain::explain;
-use crate::query::profile::Profile;
-use crate::query::run::{Found, Hit, Page, Stored, TIMED_OUT};
+use crate::query::run::{Content, Found, Hit, Page, Stored, Warning};
 use crate::query::{self, Clause, Query};
 use crate::schema::{Kind, Schema, Selector};
 use crate::source::Source;
@@ -24,7 +24,7 @@ use crate::words::{Words, bare, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    query_spec("ft.search", -3, |ctx| search(ctx, 2, &mut None)).also(Categories::READ).docs(
+    query_spec("ft.search", -3, |ctx| parts::query(ctx, |ctx| search(ctx, 2, None))).also(Categories::READ).docs(
         SINCE,
         "Returns the documents that match a query.",
         "O(N) in the number of matches",
@@ -62,6 +62,12 @@ struct Options<'a> {
     sort: Option<(&'a [u8], bool)>,
     page: Page,
     highlight: highlight::Options<'a>,
+}
+
+impl Options<'_> {
+    fn has_content(&self) -> bool {
+        self.returned.as_ref().is_none_or(|fields| !fields.is_empty())
+    }
 }
 
 /// The parsed arguments of FT.SEARCH.
@@ -182,14 +188,6 @@ fn returned<'a>(words: &'a [&'a [u8]]) -> Result<Vec<(&'a [u8], &'a [u8])>> {
     Ok(all)
 }
 
-/// A result, ready to be written.
-struct Shown {
-    hit: Hit,
-    sort_key: Value,
-    payload: Option<Vec<u8>>,
-    fields: Vec<(Vec<u8>, Value)>,
-}
-
 /// The fields that a reply has for each document.
 struct Projection<'a> {
     schema: &'a Schema,
@@ -232,23 +230,67 @@ impl Projection<'_> {
 }
 
 /// Runs FT.SEARCH with the query in argument `at`. Fills in the profile, if there is one.
-pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
+pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: Option<&mut Profiling>) -> Result {
     let index = queried(ctx)?;
-    let Arguments { query, common, options } = parse(ctx, &index, at)?;
-    let schema = &*index.schema();
-    let synonyms = index.synonyms();
+    let Arguments { query, mut common, options } = parse(ctx, &index, at)?;
+    common.profiled_since_ns = profile.as_ref().map(|it| it.began_ns);
+
     // The hits have the distances, and then the sort key.
     let values = Vec::from_iter((0..query.yields.len()).map(Stored::Distance));
+    let sort_key = options.sort.map(|(_, is_descending)| (values.len(), is_descending));
     // Without a count, the first matches of a query without words are as good as any.
     let counts = common.counts.unwrap_or(true);
     let is_ranked = options.sort.is_none() && (counts || query.has_words());
     let is_scored = options.page.count > 0 && (options.with_scores || is_ranked);
+
     let mut request = common.request(&index, query, is_scored, values);
     request.wanted.explains = options.explains;
     request.wanted.counts = counts;
-    let mut found = find(ctx, &mut request, &options, profile)?;
-    let added_pairs = if profile.is_some() { super::profile::added_pairs(ctx) } else { 0 };
+    request.wanted.page = options.page;
+    let unsortable = choose_order(&mut request, &options)?;
 
+    let parts = match parts::ask(ctx, &mut [&mut request])? {
+        Some(parts) => parts,
+        None => {
+            let mut found = match unsortable {
+                Some(selector) => find_by_unsortable(ctx, &mut request, selector, sort_key)?,
+                None => options::find(ctx, &request, None)?,
+            };
+            if options.has_content() || options.with_payloads {
+                add_content(ctx, &request, &mut found, &projection(&request, &common, &options))?;
+            }
+            parts::answer(ctx, found)?
+        }
+    };
+    let mut found = request.merge(ctx, parts, sort_key);
+    if sort_key.is_some() {
+        // A document that has changed since the match may sort differently now.
+        found.hits.sort_by(|a, b| by_value(a, b, sort_key));
+    }
+
+    let extras =
+        [options.with_scores, options.with_payloads, options.with_sort_keys, options.has_content()];
+    let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
+    let total = if counts { found.total } else { found.hits.len() };
+    let added_pairs = profile.map_or(0, |it| it.record(found.profiles, found.warning));
+
+    results::begin(&mut ctx.reply, total, found.hits.len(), elements, added_pairs);
+    for hit in found.hits {
+        if ctx.reply.is_resp3() {
+            ctx.reply.map(elements + 1);
+        }
+        write(&mut ctx.reply, hit, &options);
+    }
+    results::end(&mut ctx.reply, found.warning);
+    Ok(())
+}
+
+fn projection<'a>(
+    request: &'a Request,
+    common: &QueryOptions<'_>,
+    options: &'a Options<'a>,
+) -> Projection<'a> {
+    let schema = &*request.definition.schema;
     let yields = &request.query.yields;
     let sorted_field =
         options.sort.map(|(name, _)| name).filter(|name| schema.position(name).is_some());
@@ -256,7 +298,8 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
     let returned = options.returned.clone().unwrap_or_else(|| defaults.collect());
     let distance = |name: &[u8]| yields.iter().position(|known| known == name);
     let loaded = returned.iter().filter(|(name, _)| distance(name).is_none());
-    let projection = Projection {
+
+    Projection {
         schema,
         dialect: common.dialect,
         computed: returned
@@ -266,48 +309,21 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>
         loaded: loaded.clone().map(|(_, alias)| *alias).collect(),
         selectors: loaded.map(|(name, _)| schema.selector(name)).collect(),
         shows_all: options.returned.is_none(),
-        highlighter: Highlighter::new(&options.highlight, &request.query, &synonyms),
+        highlighter: Highlighter::new(
+            &options.highlight,
+            &request.query,
+            &request.definition.synonyms,
+        ),
         language: common.language.unwrap_or(schema.language),
-    };
-    let has_content = projection.shows_all || !returned.is_empty();
-    let mut shown =
-        show(ctx, &request, &mut found, &projection, has_content || options.with_payloads)?;
-    if let Some((_, is_descending)) = options.sort {
-        // A document that has changed since the match may sort differently now.
-        for it in &mut shown {
-            it.sort_key = it.hit.values.pop().unwrap_or_default();
-        }
-        shown.sort_by(|a, b| a.sort_key.sort_order(&b.sort_key, is_descending));
     }
-    let extras = [options.with_scores, options.with_payloads, options.with_sort_keys, has_content];
-    let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
-    let total = if counts { found.total } else { shown.len() };
-    if let Some(profile) = profile {
-        profile.warning = found.warning;
-    }
-    results::begin(&mut ctx.reply, total, shown.len(), elements, added_pairs);
-    for one in &shown {
-        if ctx.reply.is_resp3() {
-            ctx.reply.map(elements + 1);
-        }
-        write(&mut ctx.reply, one, &options, has_content);
-    }
-    results::end(&mut ctx.reply, found.warning);
-    Ok(())
 }
 
-/// Finds the page of results. With SORTBY, each hit's last value is its sort key.
-fn find(
-    ctx: &mut Ctx<'_>,
-    request: &mut Request,
-    options: &Options<'_>,
-    profile: &mut Option<Profile>,
-) -> Result<Found> {
-    let schema = request.index.schema();
+/// Sets the order of a request. Returns the field to sort by, if the index does not store it.
+fn choose_order(request: &mut Request, options: &Options<'_>) -> Result<Option<Selector>> {
+    let schema = &request.definition.schema;
     let Some((name, is_descending)) = options.sort else {
         request.wanted.order = request.wanted.scorer.map(|_| (Stored::Score, true));
-        request.wanted.page = options.page;
-        return options::find(ctx, request, profile);
+        return Ok(None);
     };
 
     let stored = match (
@@ -318,28 +334,25 @@ fn find(
         (None, Some(at)) => schema.fields[at].is_stored().then_some(Stored::Field(at)),
         (None, None) => return Err(error!("Property `{}` not loaded nor in schema", shown(name))),
     };
-    if let Some(stored) = stored {
-        request.wanted.order = Some((stored, is_descending));
-        request.wanted.page = options.page;
-        request.wanted.values.push(stored);
-        return options::find(ctx, request, profile);
-    }
+    let Some(stored) = stored else { return Ok(Some(schema.selector(name))) };
 
-    find_by_unsortable(ctx, request, options.page, schema.selector(name), is_descending, profile)
+    request.wanted.order = Some((stored, is_descending));
+    request.wanted.values.push(stored);
+    Ok(None)
 }
 
 /// Finds a page in the order of a field that the index does not store, so every match is read.
 fn find_by_unsortable(
     ctx: &mut Ctx<'_>,
     request: &mut Request,
-    page: Page,
     selector: Selector,
-    is_descending: bool,
-    profile: &mut Option<Profile>,
+    sort_key: Option<(usize, bool)>,
 ) -> Result<Found> {
+    let page = request.wanted.page;
     let end = page.end();
     request.wanted.page = Page::first(if end == 0 { 0 } else { usize::MAX });
-    let mut found = options::find(ctx, request, profile)?;
+    request.wanted.takes_any_order = true;
+    let mut found = options::find(ctx, request, None)?;
 
     let selectors = [selector];
     let mut rest = std::mem::take(&mut found.hits).into_iter();
@@ -351,38 +364,25 @@ fn find_by_unsortable(
             found.hits.push(hit);
         }
         if found.hits.len() > end.saturating_mul(2) {
-            found.hits.select_nth_unstable_by(end, |a, b| by_sort_key(a, b, is_descending));
+            found.hits.select_nth_unstable_by(end, |a, b| by_value(a, b, sort_key));
             found.hits.truncate(end);
         }
     }
 
-    found.hits.sort_unstable_by(|a, b| by_sort_key(a, b, is_descending));
+    found.hits.sort_unstable_by(|a, b| by_value(a, b, sort_key));
     found.hits.truncate(end);
     found.hits.drain(..page.skipped.min(found.hits.len()));
     Ok(found)
 }
 
-/// Orders hits by their last values, then by their writes and their names.
-fn by_sort_key(a: &Hit, b: &Hit, is_descending: bool) -> Ordering {
-    let keys = a.values.last().zip(b.values.last());
-    let by_key = keys.map_or(Ordering::Equal, |(a, b)| a.sort_order(b, is_descending));
-    by_key.then_with(|| (a.write, &a.key).cmp(&(b.write, &b.key)))
-}
-
-/// Reads the documents of the results, if the reply needs them.
-fn show(
+/// Reads the documents of the results.
+fn add_content(
     ctx: &mut Ctx<'_>,
     request: &Request,
     found: &mut Found,
     projection: &Projection<'_>,
-    reads: bool,
-) -> Result<Vec<Shown>> {
+) -> Result {
     let mut rest = std::mem::take(&mut found.hits).into_iter();
-    let plain = |hit| Shown { hit, sort_key: Value::Missing, payload: None, fields: Vec::new() };
-    if !reads {
-        return Ok(rest.map(plain).collect());
-    }
-
     let Schema { payload_field, language_field, .. } = projection.schema;
     let special = payload_field.iter().chain(language_field);
     let selectors = Vec::from_iter(projection.selectors.iter().chain(special).cloned());
@@ -400,7 +400,7 @@ fn show(
                 let payload = payloads.next().and_then(|raw| raw.text()).map(<[u8]>::to_vec);
                 let fields = projection.fields(&hit, &source)?;
                 token::check()?;
-                all.push(Shown { payload, fields, ..plain(hit) });
+                all.push(Hit { content: Some(Box::new(Content { payload, fields })), ..hit });
             }
             token::check()?;
         }
@@ -410,44 +410,46 @@ fn show(
     let outcome = read_all();
     if deadline.end() {
         options::allow_timeout(&ctx.data, found.warning)?;
-        found.warning = Some(TIMED_OUT);
+        found.warning = Some(Warning::Timeout);
     } else {
         outcome?;
         // Documents that are gone, or no longer match, do not count.
         found.total = found.total.saturating_sub(count - all.len());
     }
-    Ok(all)
+    found.hits = all;
+    Ok(())
 }
 
-fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_content: bool) {
+fn write(reply: &mut Reply<'_>, hit: Hit, options: &Options<'_>) {
+    let content = hit.content.map(|it| *it).unwrap_or_default();
     results::label(reply, "id");
-    reply.bulk(&shown.hit.key);
+    reply.bulk(&hit.key);
     if options.with_scores {
         results::label(reply, "score");
-        if shown.hit.explanation.is_some() {
+        if hit.explanation.is_some() {
             reply.array(2);
         }
-        reply.double(shown.hit.score);
-        if let Some(explanation) = &shown.hit.explanation {
+        reply.double(hit.score);
+        if let Some(explanation) = &hit.explanation {
             explanation.write(reply);
         }
     }
 
     if options.with_payloads {
         results::label(reply, "payload");
-        shown.payload.as_ref().map_or(Value::Null, Value::text).write(reply);
+        content.payload.as_ref().map_or(Value::Null, Value::text).write(reply);
     }
     if options.with_sort_keys {
         results::label(reply, "sortkey");
-        match &shown.sort_key {
+        match options.sort.and(hit.values.last()).unwrap_or(&Value::Missing) {
             Value::Number(x) => reply.bulk(format!("#{}", significant(*x, 17))),
             Value::Text(text) => reply.bulk([b"$", &text[..]].concat()),
             _ => reply.null(),
         }
     }
 
-    let pairs = Vec::from_iter(shown.fields.iter().map(|(name, value)| (name, value)));
-    results::fields(reply, has_content.then_some(&pairs));
+    let pairs = Vec::from_iter(content.fields.iter().map(|(name, value)| (name, value)));
+    results::fields(reply, options.has_content().then_some(&pairs));
 }
 
 fn plan(ctx: &Ctx<'_>) -> Result<String> {

@@ -12,10 +12,11 @@ use super::options::QueryOptions;
 use super::{
     SINCE, UNKNOWN, catalog_read_spec, catalog_write_spec, changed, find, query_spec, service,
 };
-use crate::contents::Contents;
-use crate::dictionary::Term;
 use crate::fuzzy::Distance;
 use crate::hidden::Hidden;
+use crate::index::Index;
+use crate::parts;
+use crate::parts::change::{self, Kind};
 use crate::query::Clause;
 use crate::schema::FieldMask;
 use crate::text;
@@ -23,26 +24,20 @@ use crate::words::{Words, error, keyword, shown};
 
 /// Specs of the commands in this file.
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    query_spec("ft.spellcheck", -3, check).docs(
+    query_spec("ft.spellcheck", -3, |ctx| parts::query(ctx, check)).docs(
         SINCE,
         "Suggests spelling corrections for query terms that are not in the index.",
         "O(N) in the number of terms that begin like a word of the query",
         "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
     ),
-    query_spec("ft.tagvals", 3, tags)
+    query_spec("ft.tagvals", 3, |ctx| parts::query(ctx, tags))
         .also(Categories::DANGEROUS.union(Categories::READ).union(Categories::SLOW))
         .docs(SINCE, "Lists the distinct values of a tag field.", "O(N)", "index field"),
-    catalog_write_spec("ft.dictadd", -3, |ctx| {
-        edit(ctx, |terms, term| terms.insert(term.to_vec()))
-    })
-    .with(Flags::DENYOOM)
-    .docs(SINCE, "Adds words to a dictionary.", "O(N)", "dictionary term [term ...]"),
-    catalog_write_spec("ft.dictdel", -3, |ctx| edit(ctx, |terms, term| terms.remove(term))).docs(
-        SINCE,
-        "Removes words from a dictionary.",
-        "O(N)",
-        "dictionary term [term ...]",
-    ),
+    catalog_write_spec("ft.dictadd", -3, |ctx| change::run(ctx, Kind::Dictionary, add_terms))
+        .with(Flags::DENYOOM)
+        .docs(SINCE, "Adds words to a dictionary.", "O(N)", "dictionary term [term ...]"),
+    catalog_write_spec("ft.dictdel", -3, |ctx| change::run(ctx, Kind::Dictionary, remove_terms))
+        .docs(SINCE, "Removes words from a dictionary.", "O(N)", "dictionary term [term ...]"),
     catalog_read_spec("ft.dictdump", 2, dump).docs(
         SINCE,
         "Lists the words of a dictionary.",
@@ -55,6 +50,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 const CORRECTED_MAX: usize = 64;
 
 type Dictionary = BTreeSet<Vec<u8>>;
+
+pub(crate) fn add_terms(ctx: &mut Ctx<'_>) -> Result {
+    edit(ctx, |terms, term| terms.insert(term.to_vec()))
+}
+
+pub(crate) fn remove_terms(ctx: &mut Ctx<'_>) -> Result {
+    edit(ctx, |terms, term| terms.remove(term))
+}
 
 fn edit(ctx: &mut Ctx<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Result {
     let name = ctx.arg(1);
@@ -72,6 +75,7 @@ fn edit(ctx: &mut Ctx<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Result
     });
     if count > 0 {
         changed(ctx);
+        ctx.data.effect(ctx.args.iter());
     }
     ctx.reply.integer(count as i64);
     Ok(())
@@ -89,14 +93,20 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
 fn tags(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let at = index.schema().position(ctx.arg(2)).ok_or_else(|| error!("No such field"))?;
-    service(ctx)?.refresh(&mut ctx.data, &index, &ctx.args[2..]);
-    let contents = index.read();
-    let tags = contents.columns[at].tags.as_ref().ok_or_else(|| error!("Not a tag field"))?;
-    let hidden = Hidden::of(&contents);
-    let tags =
-        Vec::from_iter(tags.terms_from(&[]).filter(|(_, it)| hidden.visible_with(it, None, 1) > 0));
+
+    let parts = parts::of_all(ctx, &index, |ctx| {
+        service(ctx)?.refresh(&mut ctx.data, &index, &ctx.args[2..]);
+        let contents = index.read();
+        let hidden = Hidden::of(&contents, ctx.data.part());
+
+        let tags = contents.columns[at].tags.as_ref().ok_or_else(|| error!("Not a tag field"))?;
+        let visible = tags.terms_from(&[]).filter(|(_, it)| hidden.visible_with(it, None, 1) > 0);
+        Ok(Vec::from_iter(visible.map(|(_, tag)| Arc::clone(&tag.text))))
+    })?;
+
+    let tags = BTreeSet::from_iter(parts.into_iter().flatten());
     ctx.reply.set(tags.len());
-    for (tag, _) in tags {
+    for tag in tags {
         ctx.reply.bulk(tag);
     }
     Ok(())
@@ -145,18 +155,17 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         }
     });
 
-    search.refresh(&mut ctx.data, &index, &ctx.args[2..]);
-    let contents = index.read();
-    let hidden = Hidden::of(&contents);
-    words.retain(|(word, fields)| {
-        token::should_continue(10 + excluded.len())
-            && contents
-                .words
-                .get(word)
-                .is_none_or(|it| share(&contents, &hidden, it, *fields) == 0.0)
-            && !excluded.iter().any(|terms| near_in(terms, word, 0).next().is_some())
+    words
+        .retain(|(word, _)| !excluded.iter().any(|terms| near_in(terms, word, 0).next().is_some()));
+
+    let parts = parts::of_all(ctx, &index, |ctx| look_up(ctx, &index, &words, distance))?;
+    let documents = parts.iter().map(|(documents, _)| documents).sum();
+    let unknown = words.iter().enumerate().filter_map(|(at, (word, _))| {
+        let lists: Option<Vec<_>> =
+            parts.iter().map(|(_, lists)| lists.get(at)?.as_ref()).collect();
+        Some((*word, lists?))
     });
-    words.truncate(CORRECTED_MAX);
+    let words = Vec::from_iter(unknown.take(CORRECTED_MAX));
 
     if ctx.reply.is_resp3() {
         ctx.reply.map(1);
@@ -166,34 +175,61 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.array(words.len());
     }
 
-    for (word, fields) in words {
+    for (word, lists) in words {
         token::check()?;
-        let near = corrections(&contents, &hidden, &included, word, fields, distance);
-        write_corrections(&mut ctx.reply, word, &near);
+        let known = lists.into_iter().flatten().map(|(term, count)| (&term[..], *count));
+        let added =
+            included.iter().flat_map(|terms| near_in(terms, word, distance)).map(|term| (term, 0));
+        write_corrections(&mut ctx.reply, word, &rank(known.chain(added), documents));
     }
     Ok(())
 }
 
-/// The terms within `distance` edits of `word`, with their scores, best first.
-fn corrections<'a>(
-    contents: &'a Contents,
-    hidden: &Hidden,
-    included: &[&'a BTreeSet<Vec<u8>>],
-    word: &[u8],
-    fields: FieldMask,
-    distance: usize,
-) -> Vec<(&'a [u8], f64)> {
-    let near_word = || Distance::new(word, distance);
-    let from = |start: &[u8]| contents.words.terms_from(start);
-    let known = near_word().search(|edits| edits.whole, from).map(|(term, _)| term);
-    let known = known.filter(|term| text::is_word(&term.text));
-    let known = known.map(|term| (&*term.text, share(contents, hidden, term, fields)));
-    let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
+/// The terms near a word, each with its number of documents; `None` if the index has the word itself.
+type Near = Option<Vec<(Arc<[u8]>, usize)>>;
 
-    for term in included.iter().flat_map(|terms| near_in(terms, word, distance)) {
-        near.entry(term).or_insert(0.0);
+/// This node's number of documents, and the terms within `distance` edits of each word.
+fn look_up(
+    ctx: &mut Ctx<'_>,
+    index: &Index,
+    words: &[(&[u8], FieldMask)],
+    distance: usize,
+) -> Result<(usize, Vec<Near>)> {
+    service(ctx)?.refresh(&mut ctx.data, index, &ctx.args[2..]);
+    let contents = index.read();
+    let hidden = Hidden::of(&contents, ctx.data.part());
+
+    // Other nodes may know the words that a part lacks, so it cannot stop early.
+    let mut room = if ctx.data.part().is_some() { usize::MAX } else { CORRECTED_MAX };
+    let mut lists = Vec::new();
+    for (word, fields) in words {
+        token::spend(10)?;
+        let count = |term| hidden.visible_with(term, contents.restriction(*fields), usize::MAX);
+        if room == 0 || contents.words.get(word).is_some_and(|term| count(term) > 0) {
+            lists.push(None);
+            continue;
+        }
+
+        let from = |start: &[u8]| contents.words.terms_from(start);
+        let near = Distance::new(word, distance).search(|edits| edits.whole, from);
+        let near = near.map(|(term, _)| (Arc::clone(&term.text), count(term)));
+        lists.push(Some(near.filter(|(text, count)| text::is_word(text) && *count > 0).collect()));
+        room -= 1;
+    }
+    Ok((contents.len() - hidden.count, lists))
+}
+
+/// Each term once, with the share of the documents that have it. The best comes first.
+fn rank<'a>(
+    counts: impl Iterator<Item = (&'a [u8], usize)>,
+    documents: usize,
+) -> Vec<(&'a [u8], f64)> {
+    let mut sums = BTreeMap::<_, usize>::new();
+    for (term, count) in counts {
+        *sums.entry(term).or_default() += count;
     }
 
+    let near = sums.into_iter().map(|(term, count)| (term, count as f64 / documents.max(1) as f64));
     let mut near = Vec::from_iter(near);
     near.sort_by(|a, b| b.1.total_cmp(&a.1));
     near
@@ -208,12 +244,6 @@ fn near_in<'a>(
     let mut distance = Distance::new(word, distance);
     let terms = terms.iter().map(Vec::as_slice).take_while(|it| token::should_continue(it.len()));
     terms.filter(move |term| distance.to(&text::lower(term)).whole.is_some())
-}
-
-/// The share of the documents that have a term in one of these fields.
-fn share(contents: &Contents, hidden: &Hidden, term: &Term, fields: FieldMask) -> f64 {
-    let count = hidden.visible_with(term, contents.restriction(fields), usize::MAX);
-    count as f64 / (contents.len() - hidden.count).max(1) as f64
 }
 
 fn write_corrections(reply: &mut Reply<'_>, word: &[u8], near: &[(&[u8], f64)]) {

@@ -192,6 +192,15 @@ impl Node {
         }
     }
 
+    /// Whether a pattern below this node can stand for several terms.
+    pub(crate) fn has_patterns(&self) -> bool {
+        match &self.clause {
+            Clause::Words(..) => true,
+            Clause::Tags(_, patterns) => patterns.iter().any(|it| !matches!(it, Pattern::Exact(_))),
+            _ => self.children().iter().any(Self::has_patterns),
+        }
+    }
+
     /// Visits this node and all below it, except negated ones.
     pub(crate) fn each_wanted<'a>(&'a self, visit: &mut impl FnMut(&'a Clause)) {
         visit(&self.clause);

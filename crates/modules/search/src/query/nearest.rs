@@ -78,7 +78,7 @@ impl<'a> IndexView<'a> {
         let ef = near.ef_runtime.unwrap_or(field.ef_runtime);
         let mut best = Best::new(self.contents, count, false);
         let mut add = |id, distance| {
-            let write = self.contents.doc(id).write;
+            let write = self.write_of(id);
             best.add(Match { id, write, score: distance, key: SortKey::Number(distance) });
         };
 

@@ -1,26 +1,28 @@
 //! The profile of a query for FT.PROFILE: times, and the work of each cursor.
 
+use ochre_command::wire_struct;
+
 use super::matcher::{Kind, Matcher};
 use super::{Clause, Pattern};
 
+/// The profile of a query on one node. Times count from the start of the command there.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// The monotonic time at which the query was parsed. `refreshed_ns` is the time at which the
-    /// index was up to date.
     pub(crate) parsed_ns: u64,
+    /// The time at which the index was up to date.
     pub(crate) refreshed_ns: u64,
+    pub(crate) ended_ns: u64,
     pub(crate) root: Option<Part>,
-    /// The reason why results may be missing.
-    pub(crate) warning: Option<&'static str>,
 }
+wire_struct!(Profile { parsed_ns, refreshed_ns, ended_ns, root });
 
 /// The profile of one query cursor.
 #[derive(Debug)]
 pub(crate) struct Part {
     /// The cursor's type, as RediSearch names it.
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     /// For a union, the type of its clause.
-    pub(crate) union_of: Option<&'static str>,
+    pub(crate) union_of: Option<String>,
     /// A term or tag, with the number of its postings.
     pub(crate) term: Option<(Vec<u8>, usize)>,
     pub(crate) matches: usize,
@@ -28,23 +30,30 @@ pub(crate) struct Part {
     pub(crate) time_ns: u64,
     pub(crate) children: Vec<Part>,
 }
+wire_struct!(Part { name, union_of, term, matches, time_ns, children });
 
 impl Part {
     pub(super) fn of(matcher: &Matcher<'_>) -> Self {
         let Matcher { name, matches, time_ns, .. } = *matcher;
-        let mut part =
-            Self { name, union_of: None, term: None, matches, time_ns, children: Vec::new() };
+        let mut part = Self {
+            name: name.into(),
+            union_of: None,
+            term: None,
+            matches,
+            time_ns,
+            children: Vec::new(),
+        };
         match &matcher.kind {
             Kind::Term { text, reader, .. } => {
                 // Only words have positions.
                 let is_tag =
                     name.is_empty() && matches > 0 && reader.posting().positions.is_empty();
-                part.name = if is_tag { "TAG" } else { "TEXT" };
+                part.name = if is_tag { "TAG" } else { "TEXT" }.into();
                 part.term = Some((text.to_vec(), matcher.estimate));
             }
             Kind::Or(union) => {
-                part.name = "UNION";
-                part.union_of = Some(name);
+                part.name = "UNION".into();
+                part.union_of = Some(name.into());
                 part.children.extend(union.children.iter().map(Self::of));
             }
             Kind::And(children, _) => part.children.extend(children.iter().map(Self::of)),
@@ -57,7 +66,7 @@ impl Part {
     /// The profile of a KNN clause.
     pub(super) fn nearest(matches: usize, time_ns: u64, filter: Option<Self>) -> Self {
         Self {
-            name: "VECTOR",
+            name: "VECTOR".into(),
             union_of: None,
             term: None,
             matches,

@@ -1,6 +1,6 @@
 //! Keeps the best of a query's matches, without storing the others.
 //!
-//! Equal matches are in the order of their last writes, and then of their names.
+//! Equal matches are in the order of their last writes, and then of their names. A cluster uses only the names.
 
 use std::cmp::Ordering;
 

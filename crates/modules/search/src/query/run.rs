@@ -4,6 +4,7 @@
 //! kept without the others ([`super::rank`]). Results without an order go to the sink as they are
 //! found, and the search ends with the page.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use ochre_base::clock::{Millis, has_expired};
 use ochre_base::compat::Compat;
 use ochre_base::token::{self, Deadline};
+use ochre_command::{wire_enum, wire_struct};
 
 use super::matcher::{Matcher, Timer};
 use super::nearest::Filter;
@@ -80,10 +82,18 @@ pub(crate) struct IndexView<'a> {
     /// Documents that have expired by this time are left out.
     pub(crate) now: Millis,
     /// The index has all writes up to this goal.
-    pub(crate) as_of: Place,
+    pub(crate) as_of: Option<Place>,
+    /// Ties go by name, because the writes of different nodes have no order.
+    pub(crate) is_in_cluster: bool,
 }
 
 impl IndexView<'_> {
+    /// The number by which a document is ordered among equal ones.
+    #[inline]
+    pub(super) fn write_of(self, id: DocId) -> u64 {
+        if self.is_in_cluster { 0 } else { self.contents.doc(id).write }
+    }
+
     #[inline]
     pub(super) fn is_live(self, id: DocId) -> bool {
         !self.contents.expiry(id).is_some_and(|at| has_expired(at, self.now))
@@ -110,22 +120,36 @@ pub(crate) struct Wanted {
     pub(crate) page: Page,
     /// The total must count all results, also those behind the page.
     pub(crate) counts: bool,
+    /// The caller sorts or groups all results, so their order does not matter even in a cluster.
+    pub(crate) takes_any_order: bool,
+    /// The statistics of the whole cluster. Without them, the index's own apply.
+    pub(crate) statistics: Option<Statistics>,
 }
 
 /// One result. It names its key and has copies of its values, so it outlives the index's lock.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Hit {
     pub(crate) key: Arc<[u8]>,
     pub(crate) fingerprint: u64,
-    /// See [`IndexView::as_of`].
-    pub(crate) as_of: Place,
+    /// See [`IndexView::as_of`]. `None` after the hit has left its node.
+    pub(crate) as_of: Option<Place>,
     /// The number of the document's last write.
     pub(crate) write: u64,
     pub(crate) score: f64,
     /// One for each of [`Wanted::values`].
     pub(crate) values: Vec<Value>,
     pub(crate) explanation: Option<Box<Explanation>>,
+    /// What FT.SEARCH shows of the document.
+    pub(crate) content: Option<Box<Content>>,
 }
+wire_struct!(Hit { key, fingerprint, score, values, explanation, content; as_of, write });
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Content {
+    pub(crate) payload: Option<Vec<u8>>,
+    pub(crate) fields: Vec<(Vec<u8>, Value)>,
+}
+wire_struct!(Content { payload, fields });
 
 /// One result, while the index is locked.
 pub(crate) struct Matched<'r> {
@@ -161,6 +185,7 @@ impl Matched<'_> {
             score: self.found.score,
             values: self.run.wanted.values.iter().map(|stored| self.value(*stored)).collect(),
             explanation: self.explanation,
+            content: None,
         }
     }
 }
@@ -168,17 +193,36 @@ impl Matched<'_> {
 /// The receiver of the results on the page, in their order. It may end the query.
 pub(crate) type Sink<'s> = &'s mut dyn FnMut(Matched<'_>) -> ControlFlow<()>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Found {
     /// Number of all results. Without [`Wanted::counts`], it may end at the page.
     pub(crate) total: usize,
     /// The results, if no other sink has taken them.
     pub(crate) hits: Vec<Hit>,
-    /// The reason why results may be missing.
-    pub(crate) warning: Option<&'static str>,
+    /// The highest score of all results, by which BM25STD.NORM divides.
+    pub(crate) score_max: f64,
+    pub(crate) warning: Option<Warning>,
+    /// For FT.PROFILE: one for each part.
+    pub(crate) profiles: Vec<Profile>,
 }
+wire_struct!(Found { total, hits, score_max, warning, profiles });
 
-pub(crate) const TIMED_OUT: &str = "Timeout limit was reached";
+/// The reason why results may be missing. The greater one is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Warning {
+    Expansions,
+    Timeout,
+}
+wire_enum!(Warning { 0 => Expansions, 1 => Timeout });
+
+impl Warning {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Expansions => "Max prefix expansions limit was reached",
+            Self::Timeout => "Timeout limit was reached",
+        }
+    }
+}
 
 /// Runs a query. The search for matches ends after `timeout_ms`, unless that is 0.
 pub(crate) fn run(
@@ -192,10 +236,19 @@ pub(crate) fn run(
 ) -> Found {
     let began_ns = timer.measures.then(timer.clock);
     let deadline = (timeout_ms > 0).then(|| Deadline::after_ms(timeout_ms));
-    let statistics = &Statistics::count(index, query, wanted.limits).finish(wanted.limits);
+    let own = || Cow::Owned(Statistics::count(index, query, wanted.limits).finish(wanted.limits));
+    let statistics = &*wanted.statistics.as_ref().map_or_else(own, Cow::Borrowed);
     let mut planner = Planner::new(index, query, wanted, statistics);
     let mut root = planner.plan(&query.root, 0, usize::MAX);
-    let mut run = Run { index, query, wanted, statistics, timer, distances: planner.distances };
+    let mut run = Run {
+        index,
+        query,
+        wanted,
+        statistics,
+        timer,
+        distances: planner.distances,
+        score_max: 0.0,
+    };
     let (total, ranked) = match &query.knn {
         Some((count, near)) => run.nearest(&mut root, *count, near),
         None => run.search(&mut root, sink),
@@ -219,11 +272,11 @@ pub(crate) fn run(
         }
     }
     let warning = if is_late {
-        Some(TIMED_OUT)
+        Some(Warning::Timeout)
     } else {
-        statistics.is_cut_short.then_some("Max prefix expansions limit was reached")
+        statistics.is_cut_short.then_some(Warning::Expansions)
     };
-    Found { total, hits: Vec::new(), warning }
+    Found { total, score_max: run.score_max, warning, ..Found::default() }
 }
 
 struct Run<'a> {
@@ -234,12 +287,13 @@ struct Run<'a> {
     timer: &'a Timer<'a>,
     /// For each name that the query yields, the distance of each document.
     distances: Vec<HashMap<DocId, f64>>,
+    score_max: f64,
 }
 
 impl<'a> Run<'a> {
     /// Finds the results of a query without KNN. Returns their number, and in order those up to the
     /// page's end that the sink has not taken.
-    fn search(&self, root: &mut Matcher<'_>, sink: Sink<'_>) -> (usize, Vec<Match<'a>>) {
+    fn search(&mut self, root: &mut Matcher<'_>, sink: Sink<'_>) -> (usize, Vec<Match<'a>>) {
         let Wanted { scorer, order, page, counts, explains, .. } = *self.wanted;
         let known_total = self.known_total(root);
         let may_stop = known_total.is_some() || !counts;
@@ -247,7 +301,10 @@ impl<'a> Run<'a> {
             return (known_total.unwrap_or(first.len()), first);
         }
         let is_large = root.estimate.min(self.index.contents.len()) > ORDERED_MAX;
-        let needs_all = order.is_some() || explains || scorer == Some(Scorer::Bm25Norm);
+        // The pages of several parts fit together only in an order that all of them know.
+        let needs_names = self.index.is_in_cluster && !self.wanted.takes_any_order;
+        let needs_all =
+            order.is_some() || needs_names || explains || scorer == Some(Scorer::Bm25Norm);
         if page.end() > 0 && (needs_all || !is_large) {
             return self.rank_all(root);
         }
@@ -320,7 +377,7 @@ impl<'a> Run<'a> {
                 cell => number(cell.sorted_number()),
             },
         };
-        Match { id, write: contents.doc(id).write, score, key }
+        Match { id, write: self.index.write_of(id), score, key }
     }
 
     fn best(&self) -> Best<'a> {
@@ -328,19 +385,7 @@ impl<'a> Run<'a> {
         Best::new(self.index.contents, self.wanted.page.end(), is_descending)
     }
 
-    /// Sorts the kept matches. BM25STD.NORM divides their scores by the highest of all matches.
-    fn sorted(&self, best: Best<'a>, score_max: f64) -> Vec<Match<'a>> {
-        let mut sorted = best.into_sorted();
-        if self.wanted.scorer == Some(Scorer::Bm25Norm) {
-            for found in &mut sorted {
-                // The positive minimum avoids a division by zero.
-                found.score /= score_max.max(f64::MIN_POSITIVE);
-            }
-        }
-        sorted
-    }
-
-    fn rank_all(&self, root: &mut Matcher<'_>) -> (usize, Vec<Match<'a>>) {
+    fn rank_all(&mut self, root: &mut Matcher<'_>) -> (usize, Vec<Match<'a>>) {
         let rating = self.rating();
         let mut best = self.best();
         let mut total = 0;
@@ -352,7 +397,8 @@ impl<'a> Run<'a> {
             best.add(self.found(root.id, score));
             Continue(())
         });
-        (total, self.sorted(best, score_max))
+        self.score_max = score_max;
+        (total, best.into_sorted())
     }
 
     /// The results up to the page's end, read from the tree of the NUMERIC field that they are sorted
@@ -422,7 +468,8 @@ impl<'a> Run<'a> {
         for (id, _) in &nearest {
             best.add(self.found(*id, scores.get(id).copied().unwrap_or(0.0)));
         }
-        (nearest.len(), self.sorted(best, scores.into_values().fold(0.0, f64::max)))
+        self.score_max = scores.into_values().fold(0.0, f64::max);
+        (nearest.len(), best.into_sorted())
     }
 
     /// The explanations of the scores of some results.

@@ -42,11 +42,12 @@ pub(crate) enum Scorer {
 }
 
 /// One line of EXPLAINSCORE, with the lines that it is made of.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Explanation {
     text: String,
     children: Vec<Explanation>,
 }
+ochre_command::wire_struct!(Explanation { text, children });
 
 impl Explanation {
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_base::token;
+use ochre_command::wire_struct;
 
 use super::run::{IndexView, Limits};
 use super::{Clause, Node, Pattern, Query};
@@ -28,6 +29,7 @@ pub(super) struct Counted {
     /// It occurs in the leaf's fields. Other terms use up no expansion.
     is_in_fields: bool,
 }
+wire_struct!(Counted { leaf, text, documents, is_in_fields });
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Statistics {
@@ -38,6 +40,7 @@ pub(crate) struct Statistics {
     /// A pattern fits more words than a query may use.
     pub(super) is_cut_short: bool,
 }
+wire_struct!(Statistics { documents, total_len, terms, is_cut_short });
 
 impl Statistics {
     /// Counts in one index. [`Statistics::finish`] must follow.
@@ -51,6 +54,27 @@ impl Statistics {
             terms: counter.terms,
             is_cut_short: false,
         }
+    }
+
+    /// Adds up the counts of a cluster's parts. Each has listed all its terms up to the last that can stay.
+    pub(crate) fn sum(parts: impl Iterator<Item = Self>) -> Self {
+        let mut sum = Self::default();
+        for part in parts {
+            sum.documents += part.documents;
+            sum.total_len += part.total_len;
+            sum.terms.extend(part.terms);
+        }
+
+        sum.terms.sort_by(|a, b| (a.leaf, &a.text).cmp(&(b.leaf, &b.text)));
+        sum.terms.dedup_by(|next, kept| {
+            let is_same = next.leaf == kept.leaf && next.text == kept.text;
+            if is_same {
+                kept.documents += next.documents;
+                kept.is_in_fields |= next.is_in_fields;
+            }
+            is_same
+        });
+        sum
     }
 
     /// Keeps the first words of each pattern.

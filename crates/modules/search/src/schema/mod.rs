@@ -176,6 +176,19 @@ impl Schema {
         self.fields.iter().position(|field| field.name == name)
     }
 
+    /// Whether two schemas index the same keys in the same way, however they were written.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.meaning() == other.meaning()
+    }
+
+    fn meaning(&self) -> impl PartialEq {
+        let keys = (self.is_json, &self.prefixes, self.filter.as_ref().map(|it| &it.text));
+        let special = [&self.language_field, &self.score_field, &self.payload_field];
+        let special = special.map(|field| field.as_ref().map(|it| &it.name));
+        let fields = self.fields.iter().map(|it| (&it.name, &it.selector.name, it.kind, &it.flags));
+        (keys, special, self.language, self.score, &self.stop_words, Vec::from_iter(fields))
+    }
+
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }

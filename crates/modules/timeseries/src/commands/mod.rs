@@ -163,6 +163,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(KEY_READ)
         .extent(Extent::Bounds)
         .docs("1.4.0", "Returns the samples in a time range, newest first.", IN_RANGE, RANGE),
+    row("timeseries.refreshcluster", -1, Flags::READONLY, search::refresh_cluster).docs(
+        "1.6.0",
+        "Does nothing. Queries by label follow the changes of a cluster by themselves.",
+        "O(1)",
+        "",
+    ),
     search_row("ts.queryindex", -2, search::queryindex).docs(
         "1.0.0",
         "Lists the time series whose labels match a filter.",
@@ -197,8 +203,5 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Comm
 const fn search_row(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
     row(name, arity, Flags::READONLY.union(Flags::WALKS_SHARDS).union(Flags::QUERY), run)
         .extent(Extent::Whole)
-        .cluster_error(
-            "ERR TSDB: queries by label are not allowed in cluster mode, \
-             because they would see the series of one node only",
-        )
+        .with(Flags::ALL_NODES)
 }

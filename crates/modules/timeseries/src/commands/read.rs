@@ -44,7 +44,8 @@ pub(super) fn range(ctx: &mut Ctx<'_>, order: Order) -> Result {
     let wants_latest = Options::new(ctx, 4).has("LATEST");
     let latest = if wants_latest { links::latest(&mut ctx.data, key)? } else { None };
     let series = existing(&mut ctx.data, key)?;
-    replies::range(&mut ctx.reply, &query?, series.input(latest))
+    replies::Results::of(&query?, series.input(latest))?.write(&mut ctx.reply);
+    Ok(())
 }
 
 pub(super) fn info(ctx: &mut Ctx<'_>) -> Result {

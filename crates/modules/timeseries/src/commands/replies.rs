@@ -10,7 +10,7 @@ use ochre_command::Reply;
 use ochre_command::outcome::Result;
 
 use crate::query::{Input, Query};
-use crate::sample::Sample;
+use crate::sample::{Sample, Time};
 
 /// A label in a reply. A selected label that the series lacks has no value.
 pub(super) type Label<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -38,13 +38,33 @@ fn write_sample(reply: &mut Reply<'_>, sample: Sample, text: &mut String) {
     write_value(reply, sample.value, text);
 }
 
-/// Runs a range and writes its results.
-pub(super) fn range(reply: &mut Reply<'_>, query: &Query, input: Input<'_>) -> Result {
-    if query.more.is_empty() {
-        samples(reply, &query.run(input)?);
-        return Ok(());
+/// The results of a range.
+#[derive(Debug)]
+pub(super) enum Results {
+    Samples(Vec<Sample>),
+    /// The values of several aggregators for each time.
+    Rows(Vec<(Time, Vec<f64>)>),
+}
+ochre_command::wire_enum!(Results { 0 => Samples(samples), 1 => Rows(rows) });
+
+impl Results {
+    pub(super) fn of(query: &Query, input: Input<'_>) -> Result<Self> {
+        Ok(if query.more.is_empty() {
+            Self::Samples(query.run(input)?)
+        } else {
+            Self::Rows(query.run_all(input)?)
+        })
     }
-    let rows = query.run_all(input)?;
+
+    pub(super) fn write(self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Samples(all) => samples(reply, &all),
+            Self::Rows(rows) => write_rows(reply, rows),
+        }
+    }
+}
+
+fn write_rows(reply: &mut Reply<'_>, rows: Vec<(Time, Vec<f64>)>) {
     let mut text = String::new();
     reply.array(rows.len());
     for (time, values) in rows {
@@ -54,7 +74,6 @@ pub(super) fn range(reply: &mut Reply<'_>, query: &Query, input: Input<'_>) -> R
             write_value(reply, value, &mut text);
         }
     }
-    Ok(())
 }
 
 fn write_value(reply: &mut Reply<'_>, value: f64, text: &mut String) {

@@ -4,20 +4,23 @@
 //! are computed afterwards, without a lock. Each series is therefore seen at one moment, but not all
 //! at the same one. Replies are sorted by key, or by the value of GROUPBY.
 //!
+//! In a cluster, each part computes the results of its series. The coordinator sorts and groups them.
+//!
 //! Failure: a command fails as a whole if its user may not read one of the matching keys.
 
 use std::collections::BTreeMap;
 
 use ochre_base::clock::Millis;
-use ochre_base::slot::slot_of;
 use ochre_base::token;
 use ochre_command::args::is;
+use ochre_command::parts::{Call, Scope};
+use ochre_command::wire::{self, Wire};
 use ochre_command::{Ctx, Data, Key, Reply, ReplyError, Result};
 use ochre_keyspace::db::Db;
 
 use super::options::{Options, error};
 use super::range;
-use super::replies::{self, Label};
+use super::replies::{self, Label, Results};
 use crate::aggregate::Aggregator;
 use crate::labels::{Filter, Labels};
 use crate::query::{Input, Order, Query, Reduction};
@@ -47,29 +50,82 @@ struct Found<T> {
     taken: T,
 }
 
-/// Finds the matching series of the current database, sorted by key.
-fn find<T>(
-    data: &mut Data<'_>,
+/// A matching series on any node. Its result is computed on demand, so few are in memory at a time.
+struct Entry<'a, R> {
+    name: Vec<u8>,
+    labels: Labels,
+    result: Box<dyn FnOnce() -> Result<R> + 'a>,
+}
+
+/// The form in which a part sends an [`Entry`].
+type Sent<R> = ((Vec<u8>, Labels), R);
+
+/// Finds the matching series of all nodes, sorted by key. A part gets `None`, and has answered.
+///
+/// `take` runs under a shard's lock. `compute` gets what it has taken, and with `wants_latest` the open
+/// bucket of the series' source.
+fn find_all<'a, T: 'a, R: Wire + 'a>(
+    ctx: &mut Ctx<'_>,
     expressions: &[&[u8]],
+    wants_latest: bool,
     take: impl Fn(&Series) -> T,
-) -> Result<Vec<Found<T>>> {
+    compute: &'a impl Fn(T, Option<Sample>) -> Result<R>,
+) -> Result<Option<Vec<Entry<'a, R>>>> {
     let filter = Filter::parse(expressions).ok_or_else(|| error("failed parsing labels"))?;
-    let mut matchers = filter.matchers();
-    if matchers.is_empty() {
+    if filter.matchers().is_empty() {
         return Err(error("please provide at least one matcher"));
     }
+    ctx.data.check_scope(Scope::All)?;
 
+    let mut entries = Vec::new();
+    if let Some(cluster) = ctx.data.cluster() {
+        for answer in cluster.gather(Scope::All, Call { args: ctx.args, ..Call::default() })? {
+            for ((name, labels), result) in wire::decode::<Vec<Sent<R>>>(&answer)? {
+                entries.push(Entry { name, labels, result: Box::new(|| Ok(result)) });
+            }
+        }
+    } else {
+        let mut found = find(&mut ctx.data, &filter, take)?;
+        if wants_latest {
+            add_latest(&mut ctx.data, &mut found);
+        }
+        for Found { name, labels, taken, latest, .. } in found {
+            entries.push(Entry { name, labels, result: Box::new(move || compute(taken, latest)) });
+        }
+    }
+
+    if let Some(part) = ctx.data.part() {
+        let own = entries.into_iter().filter(|it| part.has_key(&it.name));
+        let sent: Result<Vec<Sent<R>>> =
+            own.map(|it| Ok(((it.name, it.labels), (it.result)()?))).collect();
+        part.answer = wire::encode(&sent?);
+        return Ok(None);
+    }
+
+    if ctx.data.env.user.is_some_and(|user| !entries.iter().all(|it| user.reads(&it.name))) {
+        return Err(NOT_ALLOWED);
+    }
+    entries.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    Ok(Some(entries))
+}
+
+/// Finds the matching series in this node's current database.
+fn find<T>(
+    data: &mut Data<'_>,
+    filter: &Filter<'_>,
+    take: impl Fn(&Series) -> T,
+) -> Result<Vec<Found<T>>> {
+    let mut matchers = filter.matchers();
     let env = data.env;
     let db = data.db;
     let mut found = Vec::new();
     for id in env.shards.ids() {
-        token::spend(expressions.len())?;
+        token::spend(filter.len())?;
         data.with_shard(id, |shard| {
             let db = shard.db(db);
             for name in candidates(db, &mut matchers) {
                 if let Some(series) = live_series(db, name, env.expiry_now)
                     && filter.accepts(&series.labels)
-                    && env.hidden.is_none_or(|hidden| !hidden.contains(slot_of(name)))
                 {
                     let Series { labels, links, .. } = series;
                     let source = links.source().filter(|_| links.name() == name).cloned();
@@ -80,11 +136,6 @@ fn find<T>(
             }
         });
     }
-
-    if env.user.is_some_and(|user| !found.iter().all(|it| user.reads(&it.name))) {
-        return Err(NOT_ALLOWED);
-    }
-    found.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
 }
 
@@ -166,8 +217,15 @@ impl<'a> Shown<'a> {
     }
 }
 
+pub(super) fn refresh_cluster(ctx: &mut Ctx<'_>) -> Result {
+    ctx.reply.ok();
+    Ok(())
+}
+
 pub(super) fn queryindex(ctx: &mut Ctx<'_>) -> Result {
-    let found = find(&mut ctx.data, &ctx.args[1..], |_| ())?;
+    let Some(found) = find_all(ctx, &ctx.args[1..], false, |_| (), &|(), _| Ok(true))? else {
+        return Ok(());
+    };
     ctx.reply.set(found.len());
     for series in &found {
         ctx.reply.bulk(&series.name);
@@ -179,14 +237,16 @@ pub(super) fn mget(ctx: &mut Ctx<'_>) -> Result {
     let options = Options::new(ctx, 1);
     let expressions = options.after("FILTER").ok_or_else(|| options.wrong_arity())?;
     let shown = Shown::parse(options)?;
-    let mut found = find(&mut ctx.data, expressions, |series| series.samples().last())?;
-    if options.has("LATEST") {
-        add_latest(&mut ctx.data, &mut found);
-    }
+    let last = |series: &Series| series.samples().last();
+    let newest = |last, latest: Option<Sample>| Ok(latest.or(last));
+    let Some(found) = find_all(ctx, expressions, options.has("LATEST"), last, &newest)? else {
+        return Ok(());
+    };
+
     each_entry(ctx, found, |reply, series| {
         replies::entry(reply, &series.name, 2);
         shown.write(reply, series.labels.iter());
-        replies::newest(reply, series.latest.or(series.taken));
+        replies::newest(reply, (series.result)()?);
         Ok(())
     })
 }
@@ -213,13 +273,6 @@ fn each_entry<T>(
 
 /// The samples that a range query needs, and the start of their series' retention period.
 type Excerpt = (Samples, Time);
-
-impl Found<Excerpt> {
-    fn input(&self) -> Input<'_> {
-        let (samples, floor) = &self.taken;
-        Input { samples, floor: *floor, latest: self.latest }
-    }
-}
 
 /// GROUPBY and REDUCE.
 #[derive(Clone, Copy, Debug)]
@@ -262,24 +315,33 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
     }
 
     let excerpt = |it: &Series| (it.samples().excerpt(query.from, query.to), it.floor());
-    let mut found = find(&mut ctx.data, expressions, excerpt)?;
-    if options.has("LATEST") {
-        add_latest(&mut ctx.data, &mut found);
+    let mut of_series = query.clone();
+    if grouping.is_some() && query.order == Order::Reverse && query.aggregation.is_some() {
+        // RedisTimeSeries aggregates the members of a group forward, which `last` shows.
+        of_series.order = Order::Forward;
+        of_series.count = usize::MAX;
     }
+    let compute = |(samples, floor): Excerpt, latest| {
+        Results::of(&of_series, Input { samples: &samples, floor, latest })
+    };
+    let Some(found) = find_all(ctx, expressions, options.has("LATEST"), excerpt, &compute)? else {
+        return Ok(());
+    };
 
     let ranges = Ranges { query, shown };
     let Some(grouping) = grouping else {
-        return each_entry(ctx, found, |reply, series| ranges.write_series(reply, &series));
+        return each_entry(ctx, found, |reply, series| ranges.write_series(reply, series));
     };
 
-    let mut groups: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
-    for series in &found {
-        if let Some((_, value)) = series.labels.iter().find(|(name, _)| *name == grouping.label) {
-            groups.entry(value).or_default().push(series);
+    let mut groups: BTreeMap<Vec<u8>, Vec<_>> = BTreeMap::new();
+    for series in found {
+        let label = series.labels.iter().find(|(name, _)| *name == grouping.label);
+        if let Some((_, value)) = label {
+            groups.entry(value.to_vec()).or_default().push(series);
         }
     }
     each_entry(ctx, Vec::from_iter(groups), |reply, (value, members)| {
-        ranges.write_group(reply, grouping, value, &members)
+        ranges.write_group(reply, grouping, &value, members)
     })
 }
 
@@ -290,12 +352,13 @@ struct Ranges<'a> {
 }
 
 impl Ranges<'_> {
-    fn write_series(&self, reply: &mut Reply<'_>, series: &Found<Excerpt>) -> Result {
+    fn write_series(&self, reply: &mut Reply<'_>, series: Entry<'_, Results>) -> Result {
         replies::entry(reply, &series.name, if reply.is_resp3() { 3 } else { 2 });
         self.shown.write(reply, series.labels.iter());
         let names = Vec::from_iter(self.query.aggregators().into_iter().map(Aggregator::name));
         write_resp3_list(reply, "aggregators", &names);
-        replies::range(reply, &self.query, series.input())
+        (series.result)()?.write(reply);
+        Ok(())
     }
 
     fn write_group(
@@ -303,21 +366,16 @@ impl Ranges<'_> {
         reply: &mut Reply<'_>,
         Grouping { label, reducer }: Grouping<'_>,
         value: &[u8],
-        members: &[&Found<Excerpt>],
+        members: Vec<Entry<'_, Results>>,
     ) -> Result {
-        let mut query = self.query.clone();
-        if query.order == Order::Reverse && query.aggregation.is_some() {
-            // RedisTimeSeries aggregates the members of a group forward, which `last` shows.
-            query.order = Order::Forward;
-            query.count = usize::MAX;
-        }
-
         let mut reduction = Reduction::new(reducer);
+        let mut sources = Vec::new();
         for series in members {
-            reduction.add(&query.run(series.input())?);
+            let Results::Samples(samples) = (series.result)()? else { return Err(wire::MALFORMED) };
+            reduction.add(&samples);
+            sources.push(series.name);
         }
 
-        let sources = Vec::from_iter(members.iter().map(|series| series.name.as_slice()));
         let joined = sources.join(&b',');
         let labels: [(&[u8], &[u8]); 3] =
             [(label, value), (b"__reducer__", reducer.name().as_bytes()), (b"__source__", &joined)];

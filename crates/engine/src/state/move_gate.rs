@@ -1,0 +1,90 @@
+//! Lets moves of slots and queries of the whole cluster take turns.
+//!
+//! A **move** is one MIGRATE, one SETSLOT or one hand-over. A query's **hold** delays further moves, and
+//! waits for the running ones. A waiting move goes before new holds, so neither side starves. A hold
+//! lapses after [`HOLD_MS`]. Its query notices a later move by [`MoveGate::moves`].
+//!
+//! Nobody waits here: callers try again. The mutex is a leaf lock.
+
+use std::collections::BTreeMap;
+
+use ochre_base::clock::Millis;
+use ochre_os::sync::Mutex;
+
+/// The longest time for which a hold delays a move.
+pub const HOLD_MS: Millis = 2000;
+/// The time after its last attempt in which a move counts as waiting.
+const WAITING_MS: Millis = 250;
+
+/// The holds and moves of one node.
+#[derive(Debug, Default)]
+pub struct MoveGate(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The steady time at which each client's hold lapses.
+    holds: BTreeMap<u64, Millis>,
+    move_waits_until: Millis,
+    running: usize,
+    begun: u64,
+}
+
+/// A running move. Dropping it ends the move.
+#[derive(Debug)]
+pub struct Moving<'a>(&'a MoveGate);
+
+impl Drop for Moving<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().running -= 1;
+    }
+}
+
+impl MoveGate {
+    /// Begins a move, unless a query holds it back.
+    pub fn try_move(&self, now_ms: Millis) -> Option<Moving<'_>> {
+        let mut state = self.0.lock();
+        state.holds.retain(|_, until| now_ms < *until);
+        if !state.holds.is_empty() {
+            state.move_waits_until = now_ms + WAITING_MS;
+            return None;
+        }
+
+        state.move_waits_until = 0;
+        state.running += 1;
+        state.begun += 1;
+        Some(Moving(self))
+    }
+
+    /// Begins or renews a client's hold. Returns whether it has one, and no move runs.
+    pub(crate) fn try_hold(&self, client: u64, now_ms: Millis) -> bool {
+        let mut state = self.0.lock();
+        if now_ms >= state.move_waits_until {
+            state.holds.insert(client, now_ms + HOLD_MS);
+        }
+        state.running == 0 && state.holds.contains_key(&client)
+    }
+
+    /// Ends a client's hold. Returns whether it had one.
+    pub(crate) fn release(&self, client: u64) -> bool {
+        self.0.lock().holds.remove(&client).is_some()
+    }
+
+    /// Number of the moves that have begun.
+    pub fn moves(&self) -> u64 {
+        self.0.lock().begun
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn holds_and_moves_take_turns() {
+    let gate = MoveGate::default();
+    assert!(gate.try_hold(1, 0) && gate.try_move(0).is_none());
+    assert!(gate.try_hold(1, 1) && !gate.try_hold(2, 1));
+
+    let moving = gate.try_move(HOLD_MS).expect("the hold has lapsed");
+    assert!(!gate.try_hold(2, HOLD_MS) && gate.try_move(HOLD_MS).is_none());
+    drop(moving);
+    assert!(gate.try_hold(2, HOLD_MS));
+    assert!(gate.release(2) && gate.try_move(HOLD_MS).is_some());
+}
