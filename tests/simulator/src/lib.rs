@@ -24,6 +24,7 @@ pub mod plan;
 pub mod planted;
 pub mod report;
 pub mod run;
+mod search;
 mod workload;
 mod world;
 

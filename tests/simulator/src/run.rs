@@ -23,7 +23,7 @@ use crate::history::{LifeId, Line, Role};
 use crate::plan::{PASSWORD, Plan};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
-use crate::{checks, heavy_load, kubernetes, millis, operator, seconds, workload};
+use crate::{checks, heavy_load, kubernetes, millis, operator, search, seconds, workload};
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
 const RECOVERY: Duration = seconds(90);
@@ -113,7 +113,15 @@ impl Run {
         self.retry(millis(500), || checks::agreement::check_roles(self))
             .context("before any fault")?;
 
-        let heavy_clients = self.start_heavy_load(dice);
+        let searched =
+            search::is_in(&self.plan).then(|| self.retry(millis(500), || search::prepare(self)));
+        let searched =
+            searched.transpose()?.map(|record| &*Box::leak(Box::new(Mutex::new(record))));
+        let mut heavy_clients = self.start_heavy_load(dice);
+        for (client, record) in [searched; CLIENTS].into_iter().flatten().enumerate() {
+            let mut dice = dice.split();
+            heavy_clients.push(spawn(move || search::work(self, record, client, &mut dice)));
+        }
         spawn(|| faults::supervise(self));
         let clients = [(); CLIENTS].map(|()| self.spawn(dice, workload::work));
         thread::sleep(millis(500));
@@ -141,7 +149,8 @@ impl Run {
             recover()?;
             workload::write_everywhere(self, &[], dice)?;
             thread::sleep(millis(300).max(5 * self.plan.distance));
-            checks::agreement::check_data(self)
+            checks::agreement::check_data(self)?;
+            searched.map_or(Ok(()), |record| search::check(self, &record.lock()))
         })
     }
 
