@@ -21,4 +21,5 @@ mod replicas;
 mod router;
 mod routing;
 mod scan;
+mod search;
 mod upgrade;

@@ -5,6 +5,7 @@ mod frameworks;
 mod indexes;
 mod json;
 mod languages;
+pub(crate) mod real_text;
 mod search;
 mod settling;
 mod sketches;

@@ -268,7 +268,6 @@ fn both_kinds_of_slot_move_carry_all_types() {
     assert!(answers(&mut cluster.0[0].client()) == expected);
     cluster.move_slot(SLOT, 0, 1);
     assert!(answers(&mut source) == expected);
-    assert!(source.shown("FT.CREATE i SCHEMA t TEXT").contains("not supported in cluster mode"));
 }
 
 #[test]
