@@ -6,6 +6,7 @@
 use ochre_resp::parse::Value;
 
 use crate::connection::{field, pairs, string};
+use crate::print::quote;
 
 /// The reason why Ochre cannot load the index that `info` describes, if there is one.
 pub(super) fn index_problem(info: &Value) -> Option<String> {
@@ -14,9 +15,28 @@ pub(super) fn index_problem(info: &Value) -> Option<String> {
     ochre_search::check_definition(&words).err().map(|why| why.to_string())
 }
 
-/// Whether the index that `info` describes has compressed vectors.
-pub(super) fn compresses_vectors(info: &Value) -> bool {
-    arguments(info).windows(2).any(|pair| pair[0] == "COMPRESSION" && pair[1] != "NO_COMPRESSION")
+/// What a user should know before moving the index `name`, which `info` describes.
+pub(super) fn notes(name: &str, info: &Value) -> Vec<String> {
+    let mut words = arguments(info);
+    words.retain(|word| word.as_bytes() != ochre_search::NEXT_FIELD);
+    words.insert(0, name.to_owned());
+
+    let command = Vec::from_iter(words.iter().map(|word| typed(word))).join(" ");
+    let mut notes = vec![format!(
+        "If the index {name} is missing after the copy, this is its definition as far as FT.INFO shows it: FT.CREATE {command}"
+    )];
+    if words.windows(2).any(|pair| pair[0] == "COMPRESSION" && pair[1] != "NO_COMPRESSION") {
+        notes.push(format!(
+            "The index {name} will need more memory: Ochre ignores COMPRESSION and REDUCE."
+        ));
+    }
+    notes
+}
+
+/// A word as a user types it into ochre-cli.
+fn typed(word: &str) -> String {
+    let is_plain = word.chars().all(|it| it.is_alphanumeric() || "_:.-".contains(it));
+    if is_plain && !word.is_empty() { word.to_owned() } else { quote(word.as_bytes(), true) }
 }
 
 /// The arguments of FT.CREATE after the index's name. `info` is a reply in RESP2.
@@ -36,6 +56,10 @@ fn arguments(info: &Value) -> Vec<String> {
         };
         words.extend([option, string(value)]);
     }
+    if let Some(stop_words) = field(info, "stopwords_list").and_then(Value::items) {
+        words.extend(counted("STOPWORDS", stop_words));
+    }
+
     words.push("SCHEMA".to_owned());
     for attribute in list("attributes") {
         words.push(String::from_utf8_lossy(ochre_search::NEXT_FIELD).into_owned());

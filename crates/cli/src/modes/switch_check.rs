@@ -35,11 +35,11 @@ const BUILT_IN: [(&str, &str); 5] = [
     ("bf", "bf-"),
 ];
 
-/// Commands that read the keys of all nodes. Ochre refuses them in a cluster.
-const NOT_IN_CLUSTER: [&str; 7] = [
-    "ft.create",
+/// Commands that read the keys of all primaries. They fail in a mixed cluster.
+const ON_ALL_PRIMARIES: [&str; 7] = [
     "ft.search",
     "ft.aggregate",
+    "ft.hybrid",
     "ts.mget",
     "ts.mrange",
     "ts.mrevrange",
@@ -164,12 +164,7 @@ fn indexes(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
         }
 
         #[cfg(feature = "search")]
-        if super::definition::compresses_vectors(&info) {
-            findings.notes.insert(format!(
-                "The index {} will need more memory: Ochre ignores COMPRESSION and REDUCE.",
-                string(name)
-            ));
-        }
+        findings.notes.extend(super::definition::notes(&string(name), &info));
     }
     Ok(())
 }
@@ -205,7 +200,7 @@ fn refused_arguments<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
 fn arguments_of_modules_are_known_by_their_directives() {
     let line = "NOGC DEFAULT_DIALECT 2 MINSTEMLEN 4 MULTI_TEXT_SLOP 5 NOTHING 1";
     let words = Vec::from_iter(line.split(' ').map(String::from));
-    assert_eq!(refused_arguments("search-", &words), ["MULTI_TEXT_SLOP", "NOTHING"]);
+    assert_eq!(refused_arguments("search-", &words), ["NOTHING"]);
 }
 
 fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
@@ -273,11 +268,13 @@ fn commands(connection: &mut Connection, _: &Target, findings: &mut Findings) ->
         let calls = counters.split([',', '=']).nth(1).unwrap_or_default();
         if calls == "0" || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
-        } else if !has_command(&name) || is_cluster && NOT_IN_CLUSTER.contains(&name.as_str()) {
+        } else if !has_command(&name) {
             findings.problems.insert(format!(
                 "The command {} is in use (calls: {calls})",
                 name.replace('|', " ").to_uppercase()
             ));
+        } else if is_cluster && ON_ALL_PRIMARIES.contains(&name.as_str()) {
+            findings.notes.insert("Queries of all shards fail until all primaries are Ochre. Fail over together: see docs/cluster.md".into());
         } else if name.starts_with("eval") || name.starts_with("fcall") {
             findings.notes.insert("Scripts are in use. Ochre runs them with Luau: docs/scripting.md lists the differences".into());
         }

@@ -162,7 +162,8 @@ fn the_check_accepts_the_bundled_types() {
         $.t AS t TEXT WEIGHT 2 NOSTEM $.g AS g TAG CASESENSITIVE $.h AS h TAG SEPARATOR ; $.n AS n NUMERIC SORTABLE \
         $.v AS v VECTOR HNSW 6 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2 INDEXMISSING";
     assert_eq!(client.shown(rich), "OK");
-    check().ends(0, &["Nothing was found"]);
+    let definition = "FT.CREATE i ON HASH PREFIX 1 \"\" SCORE 1 SCHEMA a AS a TEXT WEIGHT 1";
+    check().ends(0, &["Nothing was found", definition]);
     client.line("FT.CREATE wide SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 40000 DISTANCE_METRIC L2");
     check().ends(
         1,
