@@ -13,6 +13,8 @@ use super::{
 
 /// The silence after which a node counts as unreachable.
 pub(super) const SILENT_MS: Millis = 2000;
+/// The time between two heartbeats of a cut-off leader. Its followers may vote, but do not look silent.
+const CUT_OFF_PERIOD_MS: Millis = (WITHHOLD_VOTES_MS + SILENT_MS) / 2;
 /// The time after which a node that is no longer a replica is forgotten.
 const FORGET_MS: Millis = 10_000;
 /// Maximum number of nodes that are remembered from handshakes. Each costs a thread.
@@ -302,6 +304,15 @@ impl Machine {
 
         !matches!(self.role, Role::Follower)
             && self.facts.now - self.reached_quorum_at.max(self.served_at) > timeout_ms
+    }
+
+    /// Whether the next heartbeat to `address` must wait (rule 20). A cut-off leader leaves gaps in which
+    /// its last followers can vote, because its successor may need them.
+    pub fn delays_heartbeat(&self, address: &Address) -> bool {
+        let has_just_followed = |peer: &Peer| self.facts.now - peer.followed_at < CUT_OFF_PERIOD_MS;
+        matches!(self.role, Role::Leader(_))
+            && self.is_cut_off()
+            && self.peers.get(address).is_some_and(has_just_followed)
     }
 
     /// The addresses to send requests to.

@@ -280,6 +280,10 @@ impl PeerLink {
     /// Sends one request, and gives the answer to the state machine.
     fn exchange(&mut self) -> Result<(), NodeError> {
         let engine = self.engine;
+        if group::with(engine, |machine| machine.delays_heartbeat(&self.address)) {
+            return Ok(());
+        }
+
         let mut client = match self.client.take() {
             Some(client) => client,
             None => {
