@@ -30,6 +30,9 @@ const REPEAT_AFTER: Millis = 1000;
 /// Time after which an election counts as lost while the primary waits for it, in milliseconds.
 const URGENT_RETRY: Millis = 2000;
 
+/// Time for which a group's member asks for votes last after it has given way, in milliseconds.
+const RANKS_LAST_FOR: Millis = 15_000;
+
 /// An election that this node plans or holds.
 #[derive(Debug, Default)]
 pub(super) struct Election {
@@ -228,7 +231,11 @@ impl Machine {
                 && (facts.offset, std::cmp::Reverse(facts.id)) > mine
         };
         let replicas = self.nodes.replicas(&self.nodes[primary].facts.id);
-        replicas.iter().filter(|key| is_better(key)).count()
+        let rank = replicas.iter().filter(|key| is_better(key)).count();
+
+        // Two members that reach only each other would otherwise take turns for ever.
+        let has_just_yielded = self.yielded_at.is_some_and(|at| self.now - at < RANKS_LAST_FOR);
+        if self.facts.is_in_group && has_just_yielded { rank + replicas.len() } else { rank }
     }
 
     /// Number of other failed primaries whose replicas ask first, so that elections do not take votes from one another.

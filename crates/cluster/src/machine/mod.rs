@@ -120,6 +120,8 @@ pub struct Machine {
     election: Election,
     manual: Option<Manual>,
     recovery: Option<recovery::Recovery>,
+    /// The last time at which this node has asked its replicas to take over.
+    yielded_at: Option<Millis>,
     faults: faults::Faults,
     /// Whether this node has learned its address since startup. The address in nodes.conf may be
     /// stale.
@@ -207,6 +209,7 @@ impl Machine {
             election: Election::default(),
             manual: None,
             recovery: None,
+            yielded_at: None,
             faults: faults::Faults::default(),
             knows_address: false,
             resumes_writes: false,

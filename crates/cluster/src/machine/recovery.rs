@@ -86,6 +86,7 @@ impl Machine {
             }
         }
         self.recovery = Some(Recovery::Yielding { reported_at: self.now });
+        self.yielded_at = Some(self.now);
         self.send_to_all(Body::Fail(self.my().facts.id), 0);
     }
 
