@@ -79,6 +79,10 @@ impl Dictionary {
             .filter_map(|(text, number)| Some((&**text, self.terms[*number as usize].as_deref()?)))
     }
 
+    pub(crate) fn has_suffixes(&self) -> bool {
+        self.suffixes.is_some()
+    }
+
     /// The texts of the terms that may contain `part`, in order; `None` if only a scan can tell.
     pub(crate) fn texts_around(&self, part: &[u8]) -> Option<BTreeSet<&[u8]>> {
         Some(self.suffixes.as_ref()?.texts_around(part))

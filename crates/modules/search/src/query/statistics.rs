@@ -131,8 +131,11 @@ impl Counter<'_> {
         match &node.clause {
             Clause::Term { text, .. } => self.add_leaf(contents.words.get(text).into_iter(), None),
             Clause::Words(pattern, fields) => {
-                // A fuzzy word also finds its stem, which is one character away.
-                let takes_stems = matches!(pattern, Pattern::Fuzzy(..));
+                // As in RediSearch, `*rite` finds "writes" by its stem, except with WITHSUFFIXTRIE.
+                let takes_stems = match pattern {
+                    Pattern::Suffix(_) | Pattern::Infix(_) => !contents.words.has_suffixes(),
+                    _ => matches!(pattern, Pattern::Fuzzy(..)),
+                };
                 let terms = expand(&contents.words, pattern, self.limits).filter(|term| {
                     text::is_word(&term.text)
                         || takes_stems && term.text.first() == Some(&text::STEM)

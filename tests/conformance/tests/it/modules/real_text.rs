@@ -36,6 +36,9 @@ impl Corpus {
                 }
             }
         }
+
+        // Redis Stack finds the phrase "a a" in a text with one "a".
+        corpus.words.dedup();
         corpus
     }
 
