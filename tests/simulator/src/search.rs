@@ -23,7 +23,7 @@ const DOCUMENTS: usize = 5 * JOURNALS;
 const QUERY: &str = "FT.SEARCH docs wo* WITHSCORES NOCONTENT LIMIT 0 100";
 
 pub(crate) fn is_in(plan: &Plan) -> bool {
-    plan.topology == Topology::Cluster && plan.system.seed.is_multiple_of(5)
+    plan.topology == Topology::Cluster && plan.system.seed % 10 == 6
 }
 
 /// What the clients have been told.

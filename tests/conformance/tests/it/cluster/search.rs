@@ -305,7 +305,8 @@ fn the_indexes_of_redis_stack_are_united_after_the_switch() {
     if !stack.is_available() {
         return;
     }
-    let cluster = Cluster::start_with(&[&stack, &stack, &Ochre, &Ochre], 2, PATIENT);
+    let cluster =
+        Cluster::start_with(&[&stack, &stack, &Ochre, &Ochre], 2, "cluster-node-timeout 20000\n");
     for (at, node) in cluster.0[..2].iter().enumerate() {
         node.ok("FT.CREATE i PREFIX 1 d: SCHEMA title TEXT");
         node.ok(&format!("FT.CREATE odd SCHEMA field{at} TAG"));

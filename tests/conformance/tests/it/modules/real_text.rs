@@ -215,10 +215,13 @@ fn queries_pass_a_command_that_waits_for_a_slow_script() {
     let server = Server::ochre(&["--busy-reply-threshold", "600000", "--save", ""]);
     let [client, script, admin] = &mut [(); 3].map(|()| server.client());
     client.line("FT.CREATE i PREFIX 1 d SCHEMA t TEXT");
-    script.send(&["EVAL", "while true do end", "1", "other"]);
-    ochre_testkit::raw::wait_until("the script", || {
-        client.shown("CLIENT LIST").contains("cmd=eval")
-    });
+    script.send(&[
+        "EVAL",
+        "redis.log(redis.LOG_WARNING, 'spinning') while true do end",
+        "1",
+        "other",
+    ]);
+    ochre_testkit::raw::wait_until("the script", || server.log().contains("spinning"));
 
     admin.send(&["BGSAVE"]);
     for _ in 0..2000 {
