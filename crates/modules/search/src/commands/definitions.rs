@@ -180,7 +180,7 @@ pub(crate) fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     if schema.owns_documents() {
         check_deletion(ctx, &schema)?;
     }
-    let skips_scan = schema.skips_scan;
+    let skips_scan = schema.skips_scan && may_skip_scan(ctx);
     let index = Index::new(name, schema.into(), Arc::default(), ctx.data.env.shards.count());
     let search = service(ctx)?;
     search.change(|catalog| catalog.indexes.insert(name.to_vec(), Arc::clone(&index)));
@@ -241,6 +241,12 @@ pub(crate) fn deletes_documents(ctx: &Ctx<'_>, index: &Index, deletes: &str) -> 
     Ok(deletes)
 }
 
+/// Whether SKIPINITIALSCAN applies. The nodes of a cluster learn of a change at different times, and a
+/// moved key looks like a new one. So they could not agree on the keys to skip.
+fn may_skip_scan(ctx: &Ctx<'_>) -> bool {
+    !ctx.data.env.server.is_in_cluster()
+}
+
 /// Fails unless the caller may delete all keys that a schema covers.
 fn check_deletion(ctx: &Ctx<'_>, schema: &Schema) -> Result {
     let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_replayed);
@@ -289,7 +295,7 @@ pub(crate) fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let group = ctx.arg(2);
     let mut args = Cursor::new(ctx.args, 3);
-    let skips_scan = args.take("skipinitialscan");
+    let skips_scan = args.take("skipinitialscan") && may_skip_scan(ctx);
     if skips_scan {
         // The earlier writes must not get the new synonyms, however late they are indexed.
         service(ctx)?.refresh_writes(&mut ctx.data, &index);

@@ -13,8 +13,8 @@ use crate::commands::{service, spelling};
 use crate::index::Index;
 use crate::schema::NEXT_FIELD;
 
-/// Makes this node's definitions equal to `new`. With `skips_scan`, SKIPINITIALSCAN applies.
-pub(super) fn adopt(ctx: &mut Ctx<'_>, new: &Catalog, skips_scan: bool) -> Result {
+/// Makes this node's definitions equal to `new`.
+pub(super) fn adopt(ctx: &mut Ctx<'_>, new: &Catalog) -> Result {
     let search = service(ctx)?;
     let old = search.catalog();
     // The coordinator's client may have selected another database.
@@ -32,7 +32,7 @@ pub(super) fn adopt(ctx: &mut Ctx<'_>, new: &Catalog, skips_scan: bool) -> Resul
     }
 
     for wanted in new.indexes.values() {
-        grow_into(ctx, wanted, skips_scan)?;
+        grow_into(ctx, wanted)?;
     }
     for (alias, name) in &new.aliases {
         if !search.catalog().aliases.contains_key(alias) {
@@ -71,7 +71,7 @@ fn can_grow_into(index: &Index, wanted: &Index) -> bool {
 }
 
 /// Creates an index if it is absent, and adds the fields and synonyms that it lacks.
-fn grow_into(ctx: &mut Ctx<'_>, wanted: &Index, skips_scan: bool) -> Result {
+fn grow_into(ctx: &mut Ctx<'_>, wanted: &Index) -> Result {
     let search = service(ctx)?;
     let name = &wanted.name[..];
     let schema = wanted.schema();
@@ -83,13 +83,6 @@ fn grow_into(ctx: &mut Ctx<'_>, wanted: &Index, skips_scan: bool) -> Result {
     if present.is_none() {
         let args = [&[b"FT.CREATE", name], pieces.next().unwrap_or_default()].concat();
         run(ctx, &args, |ctx| definitions::create(ctx, Passes))?;
-
-        // A node that learns of an index late has missed writes.
-        if let Some(index) = search.catalog().indexes.get(name)
-            && !skips_scan
-        {
-            search.begin_scan(&mut ctx.data, index, false);
-        }
     }
     for fields in pieces {
         let args = [&[b"FT.ALTER", name, b"SCHEMA", b"ADD"], fields].concat();
@@ -99,12 +92,9 @@ fn grow_into(ctx: &mut Ctx<'_>, wanted: &Index, skips_scan: bool) -> Result {
     for (term, groups) in wanted.synonyms().iter() {
         let known = present.as_ref().and_then(|it| it.synonyms.get(term)).map_or(0, Vec::len);
         for group in &groups[known..] {
-            let option: &[&[u8]] = if skips_scan { &[b"SKIPINITIALSCAN"] } else { &[] };
-            run(
-                ctx,
-                &[&[b"FT.SYNUPDATE", name, group], option, &[term]].concat(),
-                definitions::add_synonyms,
-            )?;
+            // The option has no effect here. It keeps a term with its name from being taken for it.
+            let args: [&[u8]; _] = [b"FT.SYNUPDATE", name, group, b"SKIPINITIALSCAN", term];
+            run(ctx, &args, definitions::add_synonyms)?;
         }
     }
     Ok(())

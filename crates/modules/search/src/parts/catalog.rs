@@ -65,10 +65,8 @@ struct Message {
     wants_catalog: bool,
     /// The catalog to adopt, in its saved form.
     saved: Vec<u8>,
-    /// The revision from which a node may skip the scan, because the change has SKIPINITIALSCAN.
-    skips_scan_from: Option<Revision>,
 }
-wire_struct!(Message { owner, wants_catalog, saved, skips_scan_from });
+wire_struct!(Message { owner, wants_catalog, saved });
 
 /// The ID of the catalog owner.
 pub(super) fn owner_of(topology: &Topology) -> Result<&str> {
@@ -135,7 +133,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     let new = Catalog::parse(&message.saved)?;
     let has_slots = ctx.data.env.server.topology().me.first_slot.is_some();
     if new.revision > old.revision || (!has_slots && Status::of(&new) != old) {
-        adopt::adopt(ctx, &new, message.skips_scan_from == Some(old.revision))?;
+        adopt::adopt(ctx, &new)?;
     }
     answer(ctx, &search.catalog().revision)
 }
@@ -225,19 +223,13 @@ impl Primaries {
             united.unite(Catalog::parse(&saved)?);
         }
         united.revision = change::next_revision(ctx, Revision::default());
-        self.publish(ctx, united.revision, united.save(), None)?;
+        self.publish(ctx, united.revision, united.save())?;
         Ok(united.revision)
     }
 
     /// Sends a catalog to all nodes. Fails unless each has just that revision then.
-    pub(super) fn publish(
-        &self,
-        ctx: &mut Ctx<'_>,
-        revision: Revision,
-        saved: Vec<u8>,
-        skips_scan_from: Option<Revision>,
-    ) -> Result {
-        let message = Message { saved, skips_scan_from, ..Message::default() };
+    pub(super) fn publish(&self, ctx: &mut Ctx<'_>, revision: Revision, saved: Vec<u8>) -> Result {
+        let message = Message { saved, ..Message::default() };
         let revisions: Vec<Revision> = self.call(ctx, SET, &self.nodes, message)?;
         if revisions.iter().all(|it| *it == revision) { Ok(()) } else { Err(OUTDATED) }
     }

@@ -9,7 +9,6 @@
 //! ```
 
 use ochre_base::clock::Millis;
-use ochre_command::args::is;
 use ochre_command::parts::{Call, Role};
 use ochre_command::spec::Handler;
 use ochre_command::wire::{self, MALFORMED};
@@ -24,6 +23,10 @@ use crate::schema::Schema;
 
 /// The time in which the same change through another node counts as a repeat.
 const REPEAT_MS: Millis = 5000;
+
+const HAS_OLDER_KEYS: ReplyError = ReplyError::fixed(
+    "ERR A cluster ignores SKIPINITIALSCAN, so this would delete older keys too. Use FT.DROPINDEX without DD.",
+);
 
 /// What a command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,6 +188,10 @@ fn make(
             if index.definition().created == Revision::CONFLICT {
                 return Err(super::CONFLICT);
             }
+            if index.schema().skips_scan {
+                return Err(HAS_OLDER_KEYS);
+            }
+
             let request = &wire::encode(&Step::Delete(index.definition().created));
             let call = Call { args: &args, request, ..Call::default() };
             ctx.data
@@ -203,8 +210,7 @@ fn make(
         .map_err(|it| if it.is_redirection() && it != OUTDATED { uncertain(it) } else { it })?;
     let (reply, (revision, saved)): (Vec<u8>, _) = wire::decode(&applied[0])?;
 
-    let skips_scan = args.iter().any(|word| is(word, "skipinitialscan"));
-    primaries.publish(ctx, revision, saved, skips_scan.then_some(base)).map_err(uncertain)?;
+    primaries.publish(ctx, revision, saved).map_err(uncertain)?;
 
     let args = ctx.args.iter().map(|arg| arg.to_vec()).collect();
     *last = LastChange {

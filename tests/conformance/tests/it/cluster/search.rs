@@ -329,3 +329,16 @@ fn the_indexes_of_redis_stack_are_united_after_the_switch() {
     cluster.0[3].ok("FT.DROPINDEX odd");
     wait_until("Redis has dropped it", || ask(&cluster.0[1], "FT._LIST") == "[i]");
 }
+
+#[test]
+fn no_shard_skips_its_scan_and_no_older_key_is_deleted() {
+    let cluster = indexed(3, PATIENT);
+    let node = &cluster.0[1];
+    let count = |query: &str| ask(node, &format!("FT.SEARCH late {query} LIMIT 0 0"));
+    node.ok("FT.CREATE late SKIPINITIALSCAN SCHEMA body TEXT NOSTEM");
+    node.ok("FT.SYNUPDATE late group server skipinitialscan");
+
+    assert_error(node, "FT.DROPINDEX late DD", "older keys");
+    assert_eq!(count("*"), "[(int) 300]");
+    assert_eq!(count("skipinitialscan"), count("server"));
+}
