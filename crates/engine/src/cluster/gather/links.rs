@@ -179,9 +179,8 @@ impl Links {
                     format!("refuses this node with {}. {advice}", error.code()),
                 )
             }
-            "LOADING" | "BUSY" | "READONLY" | "MASTERDOWN" | "NOSYNCREPLICAS" => {
-                self.error("TRYAGAIN", node, format!("answers: {error}"))
-            }
+            "LOADING" | "BUSY" | "READONLY" | "MASTERDOWN" | "NOSYNCREPLICAS" | "NOREPLICAS"
+            | "MISCONF" => self.error("TRYAGAIN", node, format!("answers: {error}")),
             "ERR" if error.0.contains("subcommand") && error.0.contains("'PART'") => self.error(
                 "ERR",
                 node,

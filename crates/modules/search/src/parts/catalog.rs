@@ -63,7 +63,7 @@ struct Message {
     owner: Option<String>,
     /// The answer is to have the whole catalog.
     wants_catalog: bool,
-    /// The catalog to adopt, in its saved form.
+    /// The catalog to adopt, in its saved form. An empty one only tests that the node takes writes.
     saved: Vec<u8>,
 }
 wire_struct!(Message { owner, wants_catalog, saved });
@@ -130,6 +130,10 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
 
     let search = service(ctx)?;
     let old = Status::of(&search.catalog());
+    if message.saved.is_empty() {
+        return answer(ctx, &old.revision);
+    }
+
     let new = Catalog::parse(&message.saved)?;
     let has_slots = ctx.data.env.server.topology().me.first_slot.is_some();
     if new.revision > old.revision || (!has_slots && Status::of(&new) != old) {
@@ -225,6 +229,11 @@ impl Primaries {
         united.revision = change::next_revision(ctx, Revision::default());
         self.publish(ctx, united.revision, united.save())?;
         Ok(united.revision)
+    }
+
+    /// Fails if a node refuses writes. It could not adopt a change, and so would fail all queries.
+    pub(super) fn check_writable(&self, ctx: &mut Ctx<'_>) -> Result {
+        self.call::<Revision>(ctx, SET, &self.nodes, Message::default()).map(drop)
     }
 
     /// Sends a catalog to all nodes. Fails unless each has just that revision then.

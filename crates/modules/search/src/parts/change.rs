@@ -175,6 +175,8 @@ fn make(
         return Ok(last.reply.clone());
     }
 
+    primaries.check_writable(ctx)?;
+
     let index = ctx.args.get(1).map(|name| peek(ctx, name)).transpose()?.flatten();
     let mut args = ctx.args.to_vec();
     match (kind, index) {

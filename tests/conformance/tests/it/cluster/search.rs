@@ -342,3 +342,14 @@ fn no_shard_skips_its_scan_and_no_older_key_is_deleted() {
     assert_eq!(count("*"), "[(int) 300]");
     assert_eq!(count("skipinitialscan"), count("server"));
 }
+
+#[test]
+fn a_change_does_not_begin_while_a_shard_refuses_writes() {
+    let cluster = indexed(3, PATIENT);
+    cluster.0[2].ok("CONFIG SET min-replicas-to-write 1");
+
+    for change in ["FT.DICTADD words one", "FT.DROPINDEX i DD"] {
+        assert_error(&cluster.0[1], change, "answers: NOREPLICAS");
+        assert_eq!(ask(&cluster.0[1], "FT.SEARCH i * LIMIT 0 0"), "[(int) 300]");
+    }
+}
