@@ -119,6 +119,10 @@ pub struct Blocked {
     pub role_version: u64,
     /// The blocking command's index in the command table.
     pub row: RowId,
+    /// Another thread runs the command. As for any running command, a hang-up does not end the wait.
+    pub is_running: bool,
+    /// CLIENT REPLY has switched the reply off.
+    pub is_muted: bool,
 }
 
 impl Blocked {

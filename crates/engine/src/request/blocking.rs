@@ -110,6 +110,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
         next_step: None,
         since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
+        is_running: false,
+        is_muted: false,
     }));
     session.info.set_flag(FLAG_BLOCKED, true);
     cx.engine.blocked.fetch_add(1, Ordering::Relaxed);

@@ -88,6 +88,9 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     if cx.counts_slots() {
         cx.count_for_slot(0, 0, reply_bytes);
     }
+    if blocked.is_muted {
+        cx.out.retract(start);
+    }
 
     for push in &blocked.later_pushes {
         inbox::write(engine, cx.session, push, cx.out.buffer());

@@ -374,8 +374,8 @@ impl Connection {
         self.hung_up = true;
         self.unread = true;
         let session = &self.session;
-        let has_ended =
-            session.close_after_reply || session.blocked().is_some() || session.replica.is_some();
+        let is_blocked = session.blocked().is_some_and(|it| !it.is_running);
+        let has_ended = session.close_after_reply || is_blocked || session.replica.is_some();
         if has_ended { Next::Close } else { Next::Stay }
     }
 

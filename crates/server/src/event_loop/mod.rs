@@ -557,7 +557,7 @@ impl EventLoop {
             None if connection.unread && !connection.session.close_after_reply => {
                 self.io.unread.push(index);
             }
-            Some(Wait::Blocked(_)) if connection.hung_up => close = true,
+            Some(Wait::Blocked(it)) if connection.hung_up && !it.is_running => close = true,
             Some(Wait::Blocked(blocked)) => {
                 if let Some(deadline) = blocked.deadline {
                     self.io.timers.insert((deadline, client));

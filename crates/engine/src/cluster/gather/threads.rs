@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::request::handler::{Call, call_handler};
+use crate::session::ReplyMode;
 use crate::state::clients::{ClientInfo, FLAG_CLOSING};
 use crate::state::coordinators::{Job, Pool};
 use crate::state::mailbox::Message;
@@ -54,7 +55,13 @@ pub(super) fn job_of(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Job {
 }
 
 pub(super) fn park(cx: &mut Context<'_>, row: &Row, job: Job) {
+    let is_muted = matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip);
     blocking::begin(cx, row, None);
+    if let Some(blocked) = cx.session.blocked_mut() {
+        blocked.is_running = true;
+        blocked.is_muted = is_muted;
+    }
+
     cx.worker.runner.leave();
     submit(cx.engine, job);
 }

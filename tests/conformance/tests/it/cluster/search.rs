@@ -353,3 +353,18 @@ fn a_change_does_not_begin_while_a_shard_refuses_writes() {
         assert_eq!(ask(&cluster.0[1], "FT.SEARCH i * LIMIT 0 0"), "[(int) 300]");
     }
 }
+
+#[test]
+fn a_query_obeys_client_reply_and_outlasts_a_half_close() {
+    let cluster = indexed(3, PATIENT);
+    let mut client = cluster.0[1].client();
+    let query = "FT.SEARCH i * LIMIT 0 0";
+
+    let lines =
+        ["CLIENT REPLY SKIP", query, "CLIENT REPLY OFF", query, "CLIENT REPLY ON", query, "PING"];
+    for text in lines {
+        client.send(&line::words(text));
+    }
+    client.finish_sending();
+    assert_eq!(client.until_closed(), b"+OK\r\n*1\r\n:300\r\n+PONG\r\n");
+}
