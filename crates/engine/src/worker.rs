@@ -386,8 +386,8 @@ impl Worker {
     /// Counts the final `reply` of a blocking command in the error statistics if it is an error.
     pub fn count_served(&mut self, row: RowId, reply: &[u8], is_rejected: bool) {
         let Some((b'-', text)) = reply.split_first() else { return };
-        let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
-        let code = String::from_utf8_lossy(code).into_owned();
+        let error = ochre_command::ReplyError::new(String::from_utf8_lossy(text.trim_ascii_end()));
+        let code = error.code().to_owned();
         self.errors.push(FailedCall { row: Some(row), rejected: is_rejected, code });
     }
 
