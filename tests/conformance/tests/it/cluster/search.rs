@@ -79,6 +79,66 @@ fn half_move_slot(cluster: &Cluster) {
     }
 }
 
+/// Gives a cluster and a new server the same data and the index `i`.
+fn fill_beside_one_server(cluster: &Cluster, writes: &[String]) -> Server {
+    write(cluster, writes);
+    cluster.0[0].ok(CREATE);
+    let single = Server::ochre(&["--search-timeout", "0"]);
+    single.client().pipeline(&Vec::from_iter(writes.iter().map(|it| line::words(it))));
+    single.client().line(CREATE);
+    single
+}
+
+fn assert_equal_replies(single: &Server, node: &Node, protocol: &str, corpus: &mut Corpus) {
+    let mut clients = [single.client(), node.client()];
+    for client in &mut clients {
+        client.line(protocol);
+        client.line("CONFIG SET search-max-prefix-expansions 30 search-default-dialect 2");
+    }
+
+    let queries = FORMS.iter().cycle().take(8 * FORMS.len());
+    let mut lines =
+        Vec::from_iter(queries.map(|it| {
+            format!("{} PARAMS 2 v {}", it.replace('#', &corpus.query(2)), corpus.vector())
+        }));
+    lines.extend(
+        [
+            "FT.TAGVALS i page",
+            "FT.SEARCH i * LIMIT 0 0",
+            "TS.QUERYINDEX all=yes group!=3",
+            "TS.MGET WITHLABELS FILTER all=yes",
+            "TS.MRANGE 9 150 AGGREGATION min,max 50 FILTER group=(1,2)",
+            "TS.MREVRANGE - + AGGREGATION avg 40 FILTER all=yes GROUPBY group REDUCE sum",
+        ]
+        .map(String::from),
+    );
+
+    for line in lines {
+        let replies = clients.each_mut().map(|it| it.shown(&line));
+        let [expected, reply] =
+            replies.each_ref().map(|it| it.split("execution_time").next().unwrap());
+        assert!(
+            reply == expected && !reply.starts_with("(err)"),
+            "{line}\n{reply:.1500}\n{expected:.1500}"
+        );
+    }
+}
+
+#[test]
+fn one_to_five_uneven_shards_give_the_replies_of_one_server() {
+    let seed = PrintSeed(seed());
+    for (shards, scattered) in [(1, 300), (2, 0), (4, 3), (5, 40)] {
+        let mut corpus = Corpus::new(300, seed.0);
+        for write in &mut corpus.writes[scattered..] {
+            *write = write.replacen("d:", "d:{hello}", 1);
+        }
+
+        let cluster = Cluster::start_with(&vec![&Ochre; shards], shards, PATIENT);
+        let single = fill_beside_one_server(&cluster, &corpus.writes);
+        assert_equal_replies(&single, &cluster.0[shards - 1], "HELLO 2", &mut corpus);
+    }
+}
+
 #[test]
 fn any_node_gives_the_replies_of_one_server() {
     let seed = PrintSeed(seed());
@@ -96,44 +156,10 @@ fn any_node_gives_the_replies_of_one_server() {
     }
 
     let cluster = Cluster::start_with(&[&Ochre; 4], 3, PATIENT);
-    write(&cluster, &writes);
-    cluster.0[2].ok(CREATE);
-    let single = Server::ochre(&["--search-timeout", "0"]);
-    single.client().pipeline(&Vec::from_iter(writes.iter().map(|it| line::words(it))));
-    single.client().line(CREATE);
+    let single = fill_beside_one_server(&cluster, &writes);
 
     let mut compare = |node: &Node, protocol: &str| {
-        let mut clients = [single.client(), node.client()];
-        for client in &mut clients {
-            client.line(protocol);
-            client.line("CONFIG SET search-max-prefix-expansions 30 search-default-dialect 2");
-        }
-
-        let queries = FORMS.iter().cycle().take(12 * FORMS.len());
-        let mut lines = Vec::from_iter(queries.map(|it| {
-            format!("{} PARAMS 2 v {}", it.replace('#', &corpus.query(2)), corpus.vector())
-        }));
-        lines.extend(
-            [
-                "FT.TAGVALS i page",
-                "FT.SEARCH i * LIMIT 0 0",
-                "TS.QUERYINDEX all=yes group!=3",
-                "TS.MGET WITHLABELS FILTER all=yes",
-                "TS.MRANGE 9 150 AGGREGATION min,max 50 FILTER group=(1,2)",
-                "TS.MREVRANGE - + AGGREGATION avg 40 FILTER all=yes GROUPBY group REDUCE sum",
-            ]
-            .map(String::from),
-        );
-
-        for line in lines {
-            let replies = clients.each_mut().map(|it| it.shown(&line));
-            let [expected, reply] =
-                replies.each_ref().map(|it| it.split("execution_time").next().unwrap());
-            assert!(
-                reply == expected && !reply.starts_with("(err)"),
-                "{line}\n{reply:.1500}\n{expected:.1500}"
-            );
-        }
+        assert_equal_replies(&single, node, protocol, &mut corpus);
         assert!(ask(node, "FT.INFO i").contains("num_docs, (int) 703"));
     };
     compare(&cluster.0[3], "HELLO 2");

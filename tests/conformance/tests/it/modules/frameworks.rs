@@ -4,6 +4,7 @@ use ochre_conformance::libraries::{python_in, python_programs};
 use ochre_testkit::{NO_PASSWORD, Program, Server};
 
 use super::STACK;
+use crate::cluster::nodes::Cluster;
 
 fn python(script: &str, ports: &[u16]) -> String {
     python_in(&python_programs("frameworks", "requirements-frameworks.txt"), script, ports)
@@ -19,6 +20,17 @@ fn langchain_redisvl_langgraph_and_redis_om_print_the_same() {
     let [ours, theirs] = servers.each_ref().map(|it| python("frameworks.py", &[it.port()]));
     assert!(theirs.contains("== redis_om"));
     assert_eq!(ours, theirs);
+}
+
+#[test]
+fn redisvl_and_langgraph_run_on_a_cluster_through_a_resharding_and_a_failover() {
+    // The frameworks are installed only where the peers are.
+    if !STACK.is_available() {
+        return;
+    }
+
+    let cluster = Cluster::start_with(&[&Program::Ochre; 4], 3, "cluster-node-timeout 20000\n");
+    assert!(python("frameworks_cluster.py", &cluster.ports()).contains("done"));
 }
 
 #[test]
