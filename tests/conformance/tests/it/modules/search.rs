@@ -343,7 +343,9 @@ fn a_user_needs_all_prefixes_of_an_index() {
     let mut user = server.client();
     admin.line("FT.CREATE own PREFIX 1 app:doc: SCHEMA t TEXT");
     admin.line("FT.CREATE wide PREFIX 2 app: secret: SCHEMA t TEXT");
-    admin.line("ACL SETUSER reader on >pw +@all %R~app:* ~secret: -@admin \"(~* +strlen)\"");
+    admin.line(
+        "ACL SETUSER reader on >pw +@all %R~app:* ~secret: -@admin +ft._list \"(~* +strlen)\"",
+    );
     user.line("AUTH reader pw");
     assert_eq!(user.shown("FT.SEARCH own *"), "[(int) 0]");
     assert_eq!(user.shown("FT._LIST"), "[own]");
