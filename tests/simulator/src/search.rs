@@ -23,7 +23,7 @@ const DOCUMENTS: usize = 5 * JOURNALS;
 const QUERY: &str = "FT.SEARCH docs wo* WITHSCORES NOCONTENT LIMIT 0 100";
 
 pub(crate) fn is_in(plan: &Plan) -> bool {
-    plan.topology == Topology::Cluster && plan.system.seed % 10 == 6
+    plan.topology == Topology::Cluster && plan.system.seed % 30 == 26
 }
 
 /// What the clients have been told.
@@ -37,7 +37,8 @@ pub(crate) struct Record {
     dropped: Vec<String>,
 }
 
-fn names(reply: &str) -> impl Iterator<Item = &str> {
+/// The names of the documents in a reply.
+pub(crate) fn names(reply: &str) -> impl Iterator<Item = &str> {
     reply.split(' ').filter(|word| word.starts_with("doc"))
 }
 

@@ -163,9 +163,15 @@ impl Move {
                 pause()?;
                 let to = host(target.node);
                 let command = format!(
-                    "MIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD} KEYS {keys}"
+                    "SELECT {db}\nMIGRATE {to} {PORT} \"\" {db} 2000 REPLACE AUTH {PASSWORD}"
                 );
-                tell(run, source.node, &format!("SELECT {db}\n{command}"))?;
+
+                // Queries should meet the two copies that a failed MIGRATE leaves.
+                if let Some(document) = crate::search::names(&keys).next() {
+                    tell(run, source.node, &format!("{command} COPY KEYS {document}"))?;
+                    pause()?;
+                }
+                tell(run, source.node, &format!("{command} KEYS {keys}"))?;
             }
         }
         Ok(())

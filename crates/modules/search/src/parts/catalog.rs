@@ -8,7 +8,6 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ochre_base::plant;
 use ochre_command::parts::{Call, Node, Topology};
 use ochre_command::spec::{Categories, CommandSpec, Flags};
 use ochre_command::wire::{self, MALFORMED, Wire};
@@ -79,7 +78,6 @@ fn received(ctx: &mut Ctx<'_>) -> Result<Option<Message>> {
     let Some(part) = ctx.data.part() else { return Ok(None) };
     let message: Message = wire::decode(&part.request)?;
 
-    plant!(NoOwnerCheck, return Ok(Some(message)));
     if let Some(owner) = &message.owner
         && owner != owner_of(&ctx.data.env.server.topology())?
     {
