@@ -193,6 +193,9 @@ impl Plan {
             distance: millis(dice.pick(&[0, 40])),
             strikes_winners: dice.one_in(2),
         };
+        if crate::search::is_in(&plan) {
+            plan.orders.extend([Order::MoveSlot, Order::MoveKeys, Order::MoveKeys]);
+        }
         if sync_replicas > 0 {
             plan.form_groups(dice);
         } else if is_crowded(seed) {
@@ -273,8 +276,7 @@ impl Plan {
         let mut add = |text: &str| lines.push(text.to_owned());
         add(&format!("requirepass {PASSWORD}"));
         // These are the rights that Valkey documents for a replica.
-        let for_queries = if crate::search::is_in(self) { " +cluster|part" } else { "" };
-        add(&format!("user replica on >copy +psync +replconf +ping{for_queries}"));
+        add("user replica on >copy +psync +replconf +ping");
         // The source of an atomic slot migration logs in as this user too, and needs more.
         if self.orders.contains(&Order::MoveSlot) {
             add(&format!("masterauth {PASSWORD}"));
