@@ -334,8 +334,15 @@ fn the_indexes_of_redis_stack_are_united_after_the_switch() {
     let cluster =
         Cluster::start_with(&[&stack, &stack, &Ochre, &Ochre], 2, "cluster-node-timeout 20000\n");
     for (at, node) in cluster.0[..2].iter().enumerate() {
-        node.ok("FT.CREATE i PREFIX 1 d: SCHEMA title TEXT");
-        node.ok(&format!("FT.CREATE odd SCHEMA field{at} TAG"));
+        for (name, field) in [("i", "title".to_owned()), ("odd", format!("field{at}"))] {
+            // Stack takes the name for a key. Only the owner of its slot refuses the import.
+            let slot = slot_of(name.as_bytes());
+            let mut client = node.client();
+            client.line(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", cluster.0[1 - at].id()));
+            client.line("ASKING");
+            assert_eq!(client.shown(&format!("FT.CREATE {name} SCHEMA {field} TEXT")), "OK");
+            node.ok(&format!("CLUSTER SETSLOT {slot} STABLE"));
+        }
     }
     write(&cluster, &Corpus::new(300, 1).writes);
     let ids = cluster.ids();
