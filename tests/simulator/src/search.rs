@@ -22,8 +22,9 @@ use crate::run::Run;
 const DOCUMENTS: usize = 5 * JOURNALS;
 const QUERY: &str = "FT.SEARCH docs wo* WITHSCORES NOCONTENT LIMIT 0 100";
 
+/// Whether a seed has search. A third of these are synchronous.
 pub(crate) fn is_in(plan: &Plan) -> bool {
-    plan.topology == Topology::Cluster && plan.system.seed % 30 == 26
+    plan.topology == Topology::Cluster && plan.system.seed % 40 == 26
 }
 
 /// What the clients have been told.
