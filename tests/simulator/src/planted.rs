@@ -46,9 +46,9 @@ pub const PLANTED: &[Planted] = &[
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
     ("SkipLeasePings", Cluster, &["suspicion"], 1698),
-    ("NoSlotCheck", Cluster, &["search"], 86),
-    ("NoHold", Cluster, &["search"], 86),
-    ("LocalStatistics", Cluster, &["search"], 86),
+    ("NoSlotCheck", Cluster, &["search"], 106),
+    ("NoHold", Cluster, &["search"], 306),
+    ("LocalStatistics", Cluster, &["search"], 106),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
