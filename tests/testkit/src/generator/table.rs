@@ -6,8 +6,8 @@ use crate::Value;
 /// The groups whose commands work on data.
 const GROUPS: &str =
     "generic string list hash set sorted-set stream geo hyperloglog bitmap array module";
-/// Commands that wait for other servers.
-const LEFT_OUT: [&str; 3] = ["migrate", "wait", "waitaof"];
+/// Commands that need other servers.
+const LEFT_OUT: [&str; 5] = ["migrate", "wait", "waitaof", "ft._getcatalog", "ft._setcatalog"];
 
 /// One command of the server's command table.
 #[derive(Debug)]
