@@ -276,7 +276,8 @@ impl Plan {
         let mut add = |text: &str| lines.push(text.to_owned());
         add(&format!("requirepass {PASSWORD}"));
         // These are the rights that Valkey documents for a replica.
-        add("user replica on >copy +psync +replconf +ping");
+        let for_queries = if crate::search::is_in(self) { " +cluster|part" } else { "" };
+        add(&format!("user replica on >copy +psync +replconf +ping{for_queries}"));
         // The source of an atomic slot migration logs in as this user too, and needs more.
         if self.orders.contains(&Order::MoveSlot) {
             add(&format!("masterauth {PASSWORD}"));
