@@ -81,6 +81,9 @@ pub trait Service: Any + Send + Sync {
     /// Forgets the definitions.
     fn clear(&self);
 
+    /// The command that repeats [`Service::clear`] from a cluster node's log; `None` if nothing is defined.
+    fn clearing_command(&self) -> Option<Vec<Vec<u8>>>;
+
     /// Follows a flush of database 0. Only definitions that a whole cluster shares stay.
     fn flush(&self, server: &dyn Server);
 

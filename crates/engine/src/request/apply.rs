@@ -93,6 +93,21 @@ impl Applier {
     }
 }
 
+/// Removes the services' definitions. A cluster node logs that, because they outlast a logged FLUSHALL.
+pub(crate) fn clear_definitions(engine: &Engine) {
+    for service in engine.services.all() {
+        let command = service.clearing_command();
+        service.clear();
+
+        // The log comes second, so a snapshot that has the definitions is followed by this command.
+        if let Some(words) = command.filter(|_| engine.cluster.is_on() && engine.log.is_on()) {
+            let mut effects = Effects::default();
+            effects.push(0, words.iter());
+            engine.log.append(&mut effects);
+        }
+    }
+}
+
 /// Removes all data and functions before another server's data is loaded. This ends the replication
 /// history. The old tables are freed on the calling thread, or in the background (`lazy`).
 pub fn empty(engine: &'static Engine, lazy_free: &LazyFree, now: Now, lazy: bool) {
@@ -121,7 +136,7 @@ pub fn empty(engine: &'static Engine, lazy_free: &LazyFree, now: Now, lazy: bool
 
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
-        engine.services.clear();
+        clear_definitions(engine);
     }
 
     for table in tables {

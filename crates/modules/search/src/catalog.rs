@@ -55,8 +55,9 @@ impl Revision {
     pub(crate) const CONFLICT: Self = Self { epoch: 0, changes: 0, unix_ms: -1 };
 }
 
-/// The revision of a catalog, and those in which its indexes were created.
-#[derive(Debug, Default)]
+/// The revision of a catalog, and those in which its indexes were created. In the log, the default
+/// stands for an empty catalog.
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct Revisions {
     pub(crate) catalog: Revision,
     pub(crate) indexes: Vec<(Vec<u8>, Revision)>,

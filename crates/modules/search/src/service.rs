@@ -25,7 +25,7 @@ use ochre_os::sync::{Mutex, RwLock};
 use ochre_types::module::{ModuleAux, Part};
 
 use crate::aggregate::cursors::Cursors;
-use crate::catalog::{self, Catalog, Revision};
+use crate::catalog::{self, Catalog, Revision, Revisions};
 use crate::index::{Index, NoCopy};
 use crate::parts::change::LastChange;
 use crate::queue::{Origin, Place, Step};
@@ -384,6 +384,12 @@ impl Service for Search {
             catalog.dictionaries.clear();
             catalog.revision = Revision::default();
         });
+    }
+
+    fn clearing_command(&self) -> Option<Vec<Vec<u8>>> {
+        let catalog = self.catalog();
+        (catalog.is_shared() || catalog.is_inherited())
+            .then(|| Revisions::default().as_command().into())
     }
 
     fn flush(&self, server: &dyn Server) {

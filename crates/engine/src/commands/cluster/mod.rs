@@ -383,11 +383,12 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "syncslots" => return moves::sync(cx, args, row, &view),
         "rebalance" => return rebalance::rebalance(cx, args, row, view),
         "slot-stats" => return stats::slot_stats(cx, args, &view),
-        "reset" => {
-            let services = &cx.engine.services;
-            return order(cx, args, row, |answers| {
+        // A replica loses its definitions with its data.
+        "reset" if !view.me().is_replica => {
+            let engine = cx.engine;
+            return order(cx, args, row, move |answers| {
                 if matches!(answers, [Answer::Ok]) {
-                    services.clear();
+                    crate::request::apply::clear_definitions(engine);
                 }
             });
         }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_command::args::is;
+use ochre_command::module::Service;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::spec::{Categories, CommandSpec, Flags};
 use ochre_command::{Ctx, Cursor};
@@ -280,7 +281,11 @@ pub(crate) fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     if ctx.data.env.is_replayed
         && let Some(revisions) = Revisions::in_alias(alias)
     {
-        search.change(|catalog| catalog.set_revisions(&revisions));
+        if revisions == Revisions::default() {
+            search.clear();
+        } else {
+            search.change(|catalog| catalog.set_revisions(&revisions));
+        }
         return log_and_reply(ctx, "FT._ALIASDELIFX", &[alias]);
     }
 

@@ -416,3 +416,27 @@ fn a_replaced_owner_of_slot_0_cannot_change_the_definitions() {
     assert_error(&cluster.0[0], "FT.DROPINDEX i", "do not agree on the owner of slot 0");
     assert_eq!(ask(&cluster.0[1], "FT._LIST"), "[i]");
 }
+
+#[test]
+fn no_restart_brings_back_the_indexes_of_a_reset_node() {
+    let mut cluster = Cluster::start_with(&[&Ochre; 2], 1, &format!("{PATIENT}appendonly yes\n"));
+    cluster.0[0].ok(CREATE);
+    wait_until("the replica has the index and an AOF", || {
+        let rewrites = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
+        ask(&cluster.0[1], "FT._LIST") == "[i]"
+            && rewrites.iter().all(|it| cluster.0[1].client().info("persistence", it) == "0")
+    });
+
+    for node in cluster.0.iter_mut().rev() {
+        node.ok("CLUSTER RESET HARD");
+        wait_until("the index is gone", || ask(node, "FT._LIST") == "[]");
+        // The reply to a later write shows that the AOF has the reset.
+        node.ok("FUNCTION FLUSH");
+
+        for _ in 0..2 {
+            node.kill();
+            node.restart();
+            assert_eq!(ask(node, "FT._LIST"), "[]");
+        }
+    }
+}
