@@ -106,6 +106,11 @@ pub(crate) fn check(run: &Run, record: &Record) -> Result<()> {
     ensure!(lists.len() == 1, "the nodes have different indexes: {lists:?}");
     let indexes = BTreeSet::from_iter(lists.iter().flat_map(|list| list.split(' ')));
 
+    // Errors are allowed during the faults, so a cluster that never answers again must fail here.
+    if indexes.contains("docs") {
+        run.plan.server_nodes().try_for_each(|node| run.ask(node, QUERY).map(drop))?;
+    }
+
     let keys: Vec<String> = run
         .with_role(crate::history::Role::Primary)
         .into_iter()
