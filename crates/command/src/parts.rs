@@ -14,15 +14,15 @@ use crate::data::Data;
 use crate::outcome::{ReplyError, Result};
 use crate::wire_enum;
 
-/// What a handler is to do for its command.
+/// A handler's share of its command.
 #[derive(Debug, Default)]
 pub enum Role {
-    /// It does all the work: outside a cluster, in a transaction or script, and for a primary's stream.
+    /// The handler does all the work: outside a cluster, in a transaction or script, and for a primary's stream.
     #[default]
     Alone,
-    /// It computes this node's part, and writes no reply.
+    /// The handler computes this node's part, and writes no reply.
     Part(Box<Part>),
-    /// It merges the parts, and must not touch this node's keys.
+    /// The handler merges the parts, and must not touch this node's keys.
     Coordinator(Box<dyn Cluster>),
 }
 
@@ -119,9 +119,9 @@ pub struct Node {
     pub is_primary: bool,
     /// The lowest slot that it owns.
     pub first_slot: Option<u16>,
-    /// Its configuration epoch.
+    /// The node's configuration epoch.
     pub epoch: u64,
-    /// It is the other end of an atomic migration of this node.
+    /// An atomic migration runs between that node and this one.
     pub is_migration_partner: bool,
 }
 

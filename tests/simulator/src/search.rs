@@ -27,7 +27,7 @@ pub(crate) fn is_in(plan: &Plan) -> bool {
     plan.topology == Topology::Cluster && plan.system.seed % 40 == 26
 }
 
-/// What the clients have been told.
+/// The replies that the clients have got.
 #[derive(Default)]
 pub(crate) struct Record {
     first_reply: String,

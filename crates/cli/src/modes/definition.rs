@@ -15,7 +15,7 @@ pub(super) fn index_problem(info: &Value) -> Option<String> {
     ochre_search::check_definition(&words).err().map(|why| why.to_string())
 }
 
-/// What a user should know before moving the index `name`, which `info` describes.
+/// The notes of `--switch-check` on the index `name`, which `info` describes.
 pub(super) fn notes(name: &str, info: &Value) -> Vec<String> {
     let mut words = arguments(info);
     words.retain(|word| word.as_bytes() != ochre_search::NEXT_FIELD);

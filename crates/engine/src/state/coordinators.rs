@@ -59,7 +59,7 @@ pub(crate) struct Queue {
     pub(crate) idle_threads: usize,
 }
 
-/// What this node knows of another one from its parts.
+/// The idle connections to a node, and its last failures.
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     /// The connections that no command uses, each with the monotonic time of its last use.

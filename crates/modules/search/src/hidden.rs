@@ -1,6 +1,6 @@
 //! The documents of an index that a query must treat as absent.
 //!
-//! Those are the tombstones that a mass deletion leaves, and in a cluster the keys that another part
+//! Hidden documents are the tombstones that a mass deletion leaves, and in a cluster the keys that another part
 //! answers for. They count for no total and no score.
 //!
 //! Most queries meet none, and pay nothing. The others read all postings of their terms to count them.

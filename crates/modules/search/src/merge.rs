@@ -1,4 +1,4 @@
-//! What a part of a query must find, and how the parts' results become one page.
+//! Merges the results of a query's parts into one page.
 
 use std::cmp::Ordering;
 

@@ -216,7 +216,7 @@ fn finish(engine: &Engine, job: Job, result: Result<Output>) {
     );
 }
 
-/// Stops a read whose client has gone.
+/// Stops a command at a shutdown, or when the server closes its client.
 #[derive(Debug)]
 struct JobWatch {
     engine: &'static Engine,

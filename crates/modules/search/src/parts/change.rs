@@ -28,19 +28,19 @@ const HAS_OLDER_KEYS: ReplyError = ReplyError::fixed(
     "ERR A cluster ignores SKIPINITIALSCAN, so this would delete older keys too. Use FT.DROPINDEX without DD.",
 );
 
-/// What a command changes.
+/// The kind of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It creates the index in argument 1.
+    /// The command creates the index in argument 1.
     Create,
-    /// It changes the index in argument 1.
+    /// The command changes the index in argument 1.
     Alter,
-    /// It drops the index in argument 1. This word as argument 2 deletes the documents.
+    /// The command drops the index in argument 1. This word as argument 2 deletes the documents.
     Drop(&'static str),
-    /// It changes the alias in argument 1. Argument 2 may name an index.
+    /// The command changes the alias in argument 1. Argument 2 may name an index.
     Alias,
     Dictionary,
-    /// It only makes the catalogs equal.
+    /// The command only makes the catalogs equal.
     None,
 }
 

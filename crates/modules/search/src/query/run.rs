@@ -139,7 +139,7 @@ pub(crate) struct Hit {
     /// One for each of [`Wanted::values`].
     pub(crate) values: Vec<Value>,
     pub(crate) explanation: Option<Box<Explanation>>,
-    /// What FT.SEARCH shows of the document.
+    /// The document's content in the reply to FT.SEARCH.
     pub(crate) content: Option<Box<Content>>,
 }
 wire_struct!(Hit { key, fingerprint, score, values, explanation, content; as_of, write });

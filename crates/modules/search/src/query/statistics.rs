@@ -26,7 +26,7 @@ pub(super) struct Counted {
     pub(super) text: Arc<[u8]>,
     /// Number of the documents that have it in any field.
     pub(super) documents: usize,
-    /// It occurs in the leaf's fields. Other terms use up no expansion.
+    /// The term occurs in the leaf's fields. Other terms use up no expansion.
     is_in_fields: bool,
 }
 wire_struct!(Counted { leaf, text, documents, is_in_fields });

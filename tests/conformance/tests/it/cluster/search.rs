@@ -190,7 +190,8 @@ fn a_resharding_under_steady_queries_ends_and_fails_none() {
 
     std::thread::scope(|scope| {
         for mut client in cluster.0.iter().map(Node::client) {
-            let (is_done, expected) = (&is_done, &expected);
+            let is_done = &is_done;
+            let expected = &expected;
             scope.spawn(move || {
                 while !is_done.load(SeqCst) {
                     assert_eq!(client.shown(SCORES), *expected);
