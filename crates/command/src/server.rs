@@ -59,6 +59,9 @@ pub trait Server: Sync {
         false
     }
 
+    /// Logs the services' definitions again soon, for replicas of another family.
+    fn repeat_definitions(&self) {}
+
     /// The nodes of the cluster; empty outside one.
     fn topology(&self) -> Topology {
         Topology::default()

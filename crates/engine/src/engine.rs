@@ -693,6 +693,10 @@ impl ochre_command::server::Server for Engine {
         self.cluster.is_on()
     }
 
+    fn repeat_definitions(&self) {
+        self.services.repeat_definitions();
+    }
+
     fn topology(&self) -> ochre_command::parts::Topology {
         self.cluster.topology()
     }

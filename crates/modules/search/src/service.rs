@@ -395,6 +395,8 @@ impl Service for Search {
     fn flush(&self, server: &dyn Server) {
         if server.is_in_cluster() && self.catalog().is_shared() {
             self.rebuild();
+            // A Redis replica drops its indexes at a flush.
+            server.repeat_definitions();
         } else {
             self.clear();
         }

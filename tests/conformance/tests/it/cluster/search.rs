@@ -362,6 +362,10 @@ fn the_indexes_of_redis_stack_are_united_after_the_switch() {
     assert_error(&cluster.0[3], "FT.SEARCH odd *", "different definitions");
     cluster.0[3].ok("FT.DROPINDEX odd");
     wait_until("Redis has dropped it", || ask(&cluster.0[1], "FT._LIST") == "[i]");
+
+    cluster.0[3].ok("FLUSHALL");
+    wait_until("Redis is empty", || ask(&cluster.0[1], "DBSIZE") == "(int) 0");
+    wait_until("Redis has the index again", || ask(&cluster.0[1], "FT._LIST") == "[i]");
 }
 
 #[test]
