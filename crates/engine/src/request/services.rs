@@ -249,7 +249,9 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
         services.has_unlogged_definitions.store(false, SeqCst);
     }
 
-    if (expired.count() > 0 || services.has_unlogged_definitions.load(SeqCst))
+    // A waiting command may be a query, which ends the idle time.
+    let is_due = expired.count() > 0 && engine.shards.tickets() == 0;
+    if (is_due || services.has_unlogged_definitions.load(SeqCst))
         && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
     {
         locked.widen_all();
@@ -261,7 +263,7 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
 
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             for service in services.all() {
-                if is_prompt && may_expire {
+                if is_due && is_prompt {
                     service.expire(data);
                 }
                 if has_unlogged_definitions {
@@ -276,9 +278,6 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
 
         // The event loops write the AOF and feed the replicas.
         engine.send_to_all(|| Message::Wake);
-        if !is_prompt {
-            engine.host.sleep(PROMPT_MS as f64 / 1000.0);
-        }
     }
 }
 

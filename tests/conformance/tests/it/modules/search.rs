@@ -259,14 +259,14 @@ fn a_temporary_index_outlives_the_wait_of_a_query() {
     let mut other = server.client();
     client.line("FT.CREATE short TEMPORARY 2 SCHEMA t TEXT");
     client.line("HSET d t word");
-    for _ in 0..2 {
+    for round in ["first-round", "second-round"] {
         assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
         // KEYS makes the transaction exclusive.
-        for line in &["MULTI", "KEYS *", "DEBUG SLEEP 2.5"] {
+        for line in &["MULTI", "KEYS *", &format!("DEBUG LOG {round}"), "DEBUG SLEEP 2.5"] {
             other.line(line);
         }
         other.send(&["EXEC"]);
-        sleep(std::time::Duration::from_millis(200));
+        wait_until("the transaction", || server.log().contains(round));
         assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
         other.reply();
     }
