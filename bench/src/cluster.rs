@@ -1,7 +1,7 @@
 //! Cluster mode: the outage of a failover, the time of a slot migration, and its cost per request.
 //!
-//! `--only` takes `failover`, `migration` and `overhead`. The migration also checks the data: it
-//! fails if the client sees an error, or if a key is lost, stale or left on the source.
+//! `--only` takes `failover`, `migration`, `overhead` and `search`. The migration also checks the
+//! data: it fails if the client sees an error, or if a key is lost, stale or left on the source.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,6 +15,7 @@ use crate::chart::{self, Bar};
 use crate::failover::eventually;
 use crate::machine::{cpu_ns, rss_bytes};
 use crate::options::Options;
+use crate::prose::Prose;
 use crate::report::{self, Table};
 use crate::stats::median;
 
@@ -35,6 +36,8 @@ const NOTES: &str = "\
   those for the large set.
 - Overhead: A in cluster mode beside A as a single server, 1M keys. CPU is per GET, 100 in a
   pipeline; median of the pairs. Aim: 1.03.
+- Search: a page of ten for a frequent word, among 50,000 real texts. CPU per query, summed over
+  three shards, beside A as a single server; median of the pairs. Aim: 2.
 ";
 
 /// Measures, and writes the report.
@@ -86,8 +89,49 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         };
         add("CPU, ns (single)", medians(options, cpu)?);
     }
+    if options.wants("search") {
+        add("Search CPU, us (single)", search(options)?);
+    }
     let chart = chart::svg("A by its reference", "lower is better", &bars);
     report::write(options, "cluster", "Cluster", &table, &notes, &chart)
+}
+
+/// The CPU time of a query in microseconds, on three shards and on one server.
+fn search(options: &Options) -> Result<[f64; 2]> {
+    const QUERIES: usize = 2000;
+    let prose = Prose::collect()?;
+    let documents = Vec::from_iter((0..50_000).map(|n| (format!("d:{n}"), prose.description(n))));
+    let single = Server::start(&options.ochre, &NO_PASSWORD);
+    let sides = [cluster(&options.ochre, 3, 3, "15000")?, vec![single]];
+
+    for nodes in &sides {
+        ok(&mut connect(&nodes[0]), "FT.CREATE i SCHEMA text TEXT")?;
+        for (at, node) in nodes.iter().enumerate() {
+            let slots = share(at, nodes.len());
+            let own = documents.iter().filter(|(key, _)| slots.contains(&slot_of(key.as_bytes())));
+            pipeline(node, own.map(|(key, text)| ["HSET", key, "text", text]))?;
+        }
+    }
+
+    let frequent = &prose.words()[..200];
+    medians(options, |side| {
+        let nodes = &sides[side];
+        let total_ns = || nodes.iter().map(|node| cpu_ns(node.pid())).sum::<Result<u64>>();
+        let mut client = connect(&nodes[0]);
+
+        let before = total_ns()?;
+        for word in frequent.iter().cycle().take(QUERIES) {
+            let reply = client.cmd(&["FT.SEARCH", "i", word]);
+            ensure!(reply.error().is_none(), "the query failed: {reply:?}");
+        }
+        Ok((total_ns()? - before) as f64 / 1000.0 / QUERIES as f64)
+    })
+}
+
+/// The slots of the primary at position `at`.
+fn share(at: usize, primaries: usize) -> std::ops::Range<u16> {
+    let [first, end] = [at, at + 1].map(|at| (at * 16_384 / primaries) as u16);
+    first..end
 }
 
 /// Measures sides 0 and 1 in interleaved pairs.
@@ -159,8 +203,8 @@ fn cluster(
         let mut client = node.client();
         ok(&mut client, &format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1))?;
         if at < primaries {
-            let [first, end] = [at, at + 1].map(|at| at * 16_384 / primaries);
-            ok(&mut client, &format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1))?;
+            let slots = share(at, primaries);
+            ok(&mut client, &format!("CLUSTER ADDSLOTSRANGE {} {}", slots.start, slots.end - 1))?;
         }
         for meet in &meets {
             ok(&mut client, meet)?;

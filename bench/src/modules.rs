@@ -234,6 +234,9 @@ fn search(run: &mut Run) -> Result<()> {
         let word = |seed: u64| frequent[scrambled(seed) as usize % frequent.len()];
         run.time(label, count, |i| words(query.replace('#', word(i)).replace('&', word(!i))))?;
     }
+    run.time("EXPIRE of an indexed hash", 4 * DOCUMENTS, |i| {
+        words(format!("EXPIRE d:{} 3600", i % DOCUMENTS))
+    })?;
     run.time("HSET that replaces an indexed text", DOCUMENTS, document("d:", 1))?;
     run.time("DEL of an indexed hash", DOCUMENTS, |i| words(format!("DEL d:{i}"))).map(drop)
 }
