@@ -193,7 +193,8 @@ impl World {
         machine.record_own_ack(machine.me.current_term, machine.facts.offset);
         let sent_at = machine.facts.now;
         let Some(request) = machine.request(address(at)) else { return Ok(()) };
-        for to in Vec::from_iter(machine.peers().map(|it| usize::from(it.port))) {
+        let due = machine.peers().filter(|it| !machine.delays_heartbeat(it));
+        for to in Vec::from_iter(due.map(|it| usize::from(it.port))) {
             self.send(at, to, Body::Request { request: request.clone(), sent_at });
         }
         Ok(())
@@ -511,6 +512,27 @@ fn a_candidate_that_keeps_failing_does_not_keep_a_voter_from_its_rival() {
     assert!(!gets_vote(1, 11));
     assert!(gets_vote(0, 12) && gets_vote(0, 13));
     assert!(gets_vote(1, 14));
+}
+
+#[test]
+fn the_last_follower_of_a_cut_off_leader_votes_for_a_successor() {
+    let mut world = World::new(8);
+    world.nodes.truncate(5);
+    assert_eq!((0..STEPS).try_for_each(|_| world.step()), Ok(()));
+    assert!(world.machine(0).is_complete());
+
+    // The leader reaches only node 1. Node 2 needs that vote, because node 4 is gone.
+    let cut = [[0, 2], [0, 3], [0, 4], [1, 4], [2, 4], [3, 4]];
+    world.blocked = cut.iter().flat_map(|[a, b]| [[*a, *b], [*b, *a]]).collect();
+    world.set_primary(2, None);
+
+    let has_successor = (0..STEPS).any(|_| {
+        world.now_ms += 50;
+        world.lead(0).and(world.lead(2)).unwrap();
+        world.follow(2);
+        world.machine(2).leadership().is_some()
+    });
+    assert!(has_successor);
 }
 
 #[test]

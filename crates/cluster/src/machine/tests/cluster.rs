@@ -58,6 +58,22 @@ fn the_best_replica_does_not_wait_for_the_tick_of_its_sibling() {
 }
 
 #[test]
+fn two_members_that_give_way_in_turn_let_the_third_take_over() {
+    let mut net = Net::cluster(2);
+    assert_eq!(net.run(4, &format!("REPLICATE {}", net.id(0))), Answer::Ok);
+    net.hosts.iter_mut().for_each(|host| host.facts.is_in_group = true);
+    net.hosts[4].facts.offset = 50;
+    net.pass(5000);
+
+    for (yielding, successor) in [(0, 3), (3, 4)] {
+        net.hosts[yielding].facts.awaits_failover = true;
+        net.pass(5000);
+        net.hosts[yielding].facts.awaits_failover = false;
+        assert_eq!(net.view(1).owner(7).unwrap().id, net.id(successor));
+    }
+}
+
+#[test]
 fn a_minority_stops_serving_and_the_rest_does_not() {
     let mut net = Net::cluster(1);
     net.kill(1);

@@ -15,6 +15,8 @@ struct Host {
     machine: Machine,
     ip: String,
     is_up: bool,
+    /// The server reports these at each tick.
+    facts: Facts,
     disk: String,
     /// The remote host and link ID of each link.
     ends: BTreeMap<LinkId, (usize, LinkId)>,
@@ -70,6 +72,7 @@ impl Net {
             machine: Machine::new(config(), None, at as u64 + 1, time(0)).unwrap(),
             ip: format!("10.0.0.{}", at + 1),
             is_up: true,
+            facts: Facts { offset: 100, link_is_up: true, data_age: Some(0), ..Facts::default() },
             disk: String::new(),
             ends: BTreeMap::new(),
             next_inbound: 2,
@@ -176,9 +179,7 @@ impl Net {
         while self.now < end {
             self.now += 100;
             for at in 0..self.hosts.len() {
-                let facts =
-                    Facts { offset: 100, link_is_up: true, data_age: Some(0), ..Facts::default() };
-                self.handle(at, Input::Facts(facts));
+                self.handle(at, Input::Facts(self.hosts[at].facts));
                 self.handle(at, Input::Tick);
                 self.deliver();
             }
