@@ -131,6 +131,7 @@ impl Machine {
     /// Assigns a primary each claimed slot for which its claim is the newest.
     fn take_claims(&mut self, sender: Key, epoch: u64, claims: &SlotSet) {
         let my_primary = self.my_shard_primary();
+        let replaces_group_primary = self.config.is_synchronous && self.is_successor(sender, epoch);
         let mut lost = SlotSet::default();
         let mut finished = false;
         let mut defended = false;
@@ -180,9 +181,25 @@ impl Machine {
             self.announce();
         }
 
-        if !lost.is_empty() {
-            self.handle_lost_slots(sender, my_primary, &lost);
+        if lost.is_empty() {
+            return;
         }
+
+        // A group has one primary. Its successor may have missed a slot on the bus, and finds that in
+        // the membership. No other member may keep that slot, or be elected for it.
+        if replaces_group_primary && !self.nodes[my_primary].slots.is_empty() {
+            self.acquired.clear();
+            return self.follow(sender);
+        }
+        self.handle_lost_slots(sender, my_primary, &lost);
+    }
+
+    /// Whether a claim with this epoch is the first of a new primary of this node's shard.
+    fn is_successor(&self, sender: Key, epoch: u64) -> bool {
+        let node = &self.nodes[sender];
+        node.facts.shard == self.my().facts.shard
+            && node.slots.is_empty()
+            && epoch > self.nodes[self.my_shard_primary()].facts.config_epoch
     }
 
     /// Whether this node imports a slot from `source`, and may claim it now.

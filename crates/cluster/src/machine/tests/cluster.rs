@@ -74,6 +74,24 @@ fn two_members_that_give_way_in_turn_let_the_third_take_over() {
 }
 
 #[test]
+fn a_group_gets_no_second_primary_for_a_slot_that_the_first_has_missed() {
+    let mut net = Net::cluster(2);
+    assert_eq!(net.run(4, &format!("REPLICATE {}", net.id(0))), Answer::Ok);
+    net.hosts.iter_mut().for_each(|host| host.machine.config.is_synchronous = true);
+    net.hosts[4].facts.offset = 50;
+    net.pass(5000);
+
+    net.kill(0);
+    assert_eq!(net.run(3, "DELSLOTS 7"), Answer::Ok);
+    net.pass(15_000);
+    assert_eq!(net.hosts[4].follows.as_deref(), Some("10.0.0.4"));
+
+    net.start(0);
+    net.pass(5000);
+    assert_eq!(net.hosts[0].follows.as_deref(), Some("10.0.0.4"));
+}
+
+#[test]
 fn a_minority_stops_serving_and_the_rest_does_not() {
     let mut net = Net::cluster(1);
     net.kill(1);
