@@ -166,6 +166,11 @@ impl Contents {
         self.ids.get(key).copied()
     }
 
+    /// The document of a key, if it has the indexed values of this version.
+    pub(crate) fn id_if_unchanged(&self, key: &[u8], version: Version) -> Option<DocId> {
+        self.id_of(key).filter(|id| self.details(*id).fingerprint == version.fingerprint)
+    }
+
     /// The names of all documents.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<[u8]>> {
         self.ids.iter().filter(|(_, id)| self.expiry(**id) != Some(TOMBSTONE)).map(|(key, _)| key)

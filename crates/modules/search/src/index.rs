@@ -62,6 +62,14 @@ impl Definition {
     ) -> Result<Option<Analysis>, Failure> {
         analyse(&self.schema, &self.synonyms, name, source)
     }
+
+    /// The outcome for a key whose values have changed.
+    fn outcome(&self, name: &[u8], source: &Source) -> Outcome {
+        match token::with_separate_budget(|| self.analyse(name, source)) {
+            Ok(analysis) => analysis.map_or(Outcome::Absent, Outcome::New),
+            Err(failure) => Outcome::Failed(failure),
+        }
+    }
 }
 
 /// A key that has been copied under its shard's lock.
@@ -88,7 +96,14 @@ pub(crate) struct Change {
     version: Version,
     /// See [`Source::field_expiry`].
     field_expiry: Option<Millis>,
-    outcome: Outcome,
+    progress: Progress,
+}
+
+#[derive(Debug)]
+enum Progress {
+    Done(Outcome),
+    /// The values are probably unchanged. They are compared under the index's lock.
+    Deferred(Definition, Source),
 }
 
 #[derive(Debug)]
@@ -113,6 +128,8 @@ pub(crate) struct Index {
     plans: Mutex<Vec<(usize, LinkPlan)>>,
     /// Number of queries that wait for another command. Further ones then wait without a thread.
     stalled: AtomicUsize,
+    /// The last applied change has left all indexed values as they were, as EXPIRE does.
+    was_last_unchanged: AtomicBool,
     /// The time of the latest query. Hash fields that have expired by then are not indexed.
     pub(crate) fields_now: AtomicI64,
     pub(crate) gauges: Gauges,
@@ -178,6 +195,7 @@ impl Index {
             scan: Scan::new(shards),
             plans: Mutex::default(),
             stalled: AtomicUsize::new(0),
+            was_last_unchanged: AtomicBool::new(false),
             fields_now: AtomicI64::new(0),
             gauges: Gauges::default(),
             statistics: Mutex::default(),
@@ -296,30 +314,25 @@ impl Index {
     pub(crate) fn analyse(&self, name: &[u8], copied: Copied) -> (Claim, Change) {
         let Copied { claim, definition, source } = copied;
         let mut version = Version { write: claim.write, ..Version::default() };
-        let mut outcome = Outcome::Absent;
-        if let Some(source) = &source {
-            // A query that is stopped must not leave a document half analysed.
-            token::with_separate_budget(|| {
-                version.expiry = source.expiry;
-                version.fingerprint = definition.fingerprint(source);
-                outcome = if !claim.follows_another && self.is_known(name, version.fingerprint) {
-                    Outcome::Same
-                } else {
-                    match definition.analyse(name, source) {
-                        Ok(analysis) => analysis.map_or(Outcome::Absent, Outcome::New),
-                        Err(failure) => Outcome::Failed(failure),
-                    }
-                };
-            });
-        }
-        let field_expiry = source.and_then(|source| source.field_expiry);
-        (claim, Change { version, field_expiry, outcome })
-    }
+        let Some(source) = source else {
+            let progress = Progress::Done(Outcome::Absent);
+            return (claim, Change { version, field_expiry: None, progress });
+        };
 
-    /// Whether the index has a key with this fingerprint. False if that cannot be seen at once.
-    fn is_known(&self, name: &[u8], fingerprint: u64) -> bool {
-        let Some(contents) = self.contents.try_read() else { return false };
-        contents.id_of(name).is_some_and(|id| contents.details(id).fingerprint == fingerprint)
+        let field_expiry = source.field_expiry;
+        version.expiry = source.expiry;
+        // A query that is stopped must not leave a document half read.
+        version.fingerprint = token::with_separate_budget(|| definition.fingerprint(&source));
+
+        // The index cannot tell while it is locked, or while it lacks an earlier change of the key.
+        let contents = self.contents.try_read().filter(|_| !claim.follows_another);
+        let is_unchanged = contents.map(|it| it.id_if_unchanged(name, version).is_some());
+        let progress = match is_unchanged {
+            Some(true) => Progress::Done(Outcome::Same),
+            None if self.was_last_unchanged.load(SeqCst) => Progress::Deferred(definition, source),
+            _ => Progress::Done(definition.outcome(name, &source)),
+        };
+        (claim, Change { version, field_expiry, progress })
     }
 
     /// Finds the neighbours of one unlinked vector. Returns whether it did. Waits for no lock.
@@ -374,13 +387,24 @@ impl Index {
             self.count_unlinked(contents.unlinked(), false);
         }
 
-        for (name, Change { version, field_expiry, outcome }, freeing) in ready {
+        for (name, Change { version, field_expiry, progress }, freeing) in ready {
+            let unchanged = match progress {
+                Progress::Done(Outcome::Absent | Outcome::Failed(_)) => None,
+                _ => contents.id_if_unchanged(&name, version),
+            };
+            self.was_last_unchanged.store(unchanged.is_some(), SeqCst);
+
+            let outcome = match progress {
+                _ if unchanged.is_some() => Outcome::Same,
+                Progress::Done(outcome) => outcome,
+                Progress::Deferred(definition, source) => definition.outcome(&name, &source),
+            };
+
             contents.expiring.set(&name, field_expiry);
             match outcome {
                 Outcome::Same => {
-                    let id = contents.id_of(&name);
-                    debug_assert!(id.is_some(), "no change of the key has come between");
-                    id.into_iter().for_each(|id| contents.set_version(id, version));
+                    debug_assert!(unchanged.is_some(), "no change of the key has come between");
+                    unchanged.into_iter().for_each(|id| contents.set_version(id, version));
                 }
                 Outcome::New(analysis) => contents.put(name, version, analysis),
                 // Eviction counts on the memory.

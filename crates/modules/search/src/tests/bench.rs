@@ -44,6 +44,10 @@ impl Bench {
         Self { shards, services, log: ReplicationLog::new(0), now_ms: 1_700_000_000_000 }
     }
 
+    pub(super) fn search(&self) -> &Search {
+        (&*self.services.0[0] as &dyn std::any::Any).downcast_ref().unwrap()
+    }
+
     /// Does one step of a background thread.
     pub(super) fn work(&self) {
         self.services.0[0].work(self.shards, &self.services);

@@ -411,3 +411,27 @@ fn queries_on_few_documents_agree_with_a_scan() {
 fn queries_on_many_documents_agree_with_a_scan() {
     run(7, 2500, 700);
 }
+
+#[test]
+fn changes_that_follow_an_expire_reach_a_busy_index() {
+    let mut bench = Bench::new();
+    let write = |bench: &mut Bench, lines: &[&str]| {
+        for line in lines {
+            bench.run(line);
+            bench.work();
+        }
+    };
+    let count = |bench: &mut Bench, word: &str| {
+        text(&bench.run(&format!("FT.SEARCH i {word} LIMIT 0 0")).items().unwrap()[0])
+    };
+    write(&mut bench, &["FT.CREATE i SCHEMA t TEXT", "HSET d t red", "EXPIRE d 100"]);
+
+    let catalog = bench.search().catalog();
+    let slow_query = catalog.find(b"i").unwrap().read();
+    write(&mut bench, &["EXPIRE d 200", "HSET d t green", "EXPIRE d 1"]);
+    drop(slow_query);
+    assert_eq!(["red", "green"].map(|word| count(&mut bench, word)), ["0", "1"]);
+
+    bench.now_ms += 2000;
+    assert_eq!(count(&mut bench, "green"), "0");
+}
