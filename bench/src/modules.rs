@@ -99,7 +99,14 @@ impl Run {
                 !info.contains(&format!(" {name}, (int)"))
                     || info.contains(&format!(" {name}, (int) 0"))
             };
-            is_zero("indexing") && is_zero("unlinked_vectors")
+
+            // Ochre's total includes deleted documents until their postings are gone.
+            let totals = self.client.shown("INFO search");
+            let has_tombstones = info.contains(" num_docs, (int) 0")
+                && totals
+                    .split_once("total_num_docs_in_indexes:")
+                    .is_some_and(|(_, it)| !it.starts_with('0'));
+            is_zero("indexing") && is_zero("unlinked_vectors") && !has_tombstones
         });
     }
 
