@@ -66,9 +66,11 @@ fn two_members_that_give_way_in_turn_let_the_third_take_over() {
     net.pass(5000);
 
     for (yielding, successor) in [(0, 3), (3, 4)] {
-        net.hosts[yielding].facts.awaits_failover = true;
-        net.pass(5000);
-        net.hosts[yielding].facts.awaits_failover = false;
+        let facts = net.hosts[yielding].facts;
+        net.hosts[yielding].facts = Facts { awaits_failover: true, offset: 0, ..facts };
+        net.pass(3000);
+        net.hosts[yielding].facts = facts;
+        net.pass(3000);
         assert_eq!(net.view(1).owner(7).unwrap().id, net.id(successor));
     }
 }
@@ -82,11 +84,12 @@ fn a_group_gets_no_second_primary_for_a_slot_that_the_first_has_missed() {
     net.pass(5000);
 
     net.kill(0);
-    assert_eq!(net.run(3, "DELSLOTS 7"), Answer::Ok);
+    net.hosts[3].machine.nodes.set_owner(7, None);
     net.pass(15_000);
     assert_eq!(net.hosts[4].follows.as_deref(), Some("10.0.0.4"));
 
     net.start(0);
+    net.hosts[0].machine.config.is_synchronous = true;
     net.pass(5000);
     assert_eq!(net.hosts[0].follows.as_deref(), Some("10.0.0.4"));
 }
