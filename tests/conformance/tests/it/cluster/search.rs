@@ -413,10 +413,7 @@ fn a_replaced_owner_of_slot_0_cannot_change_the_definitions() {
     let successor = cluster.0[3].id();
     cluster.0[0].ok("DEBUG DROP-CLUSTER-PACKET-FILTER -2");
     cluster.0[3].ok("CLUSTER FAILOVER TAKEOVER");
-    wait_until("the takeover", || {
-        let nodes = ask(&cluster.0[1], "CLUSTER NODES");
-        nodes.split("\\n").any(|line| line.contains(&successor) && line.contains(" 0-5460"))
-    });
+    wait_until("the takeover", || !cluster.0[1].nodes()[&successor].slots.is_empty());
 
     assert_error(&cluster.0[0], "FT.DROPINDEX i", "do not agree on the owner of slot 0");
     assert_eq!(ask(&cluster.0[1], "FT._LIST"), "[i]");

@@ -109,7 +109,8 @@ fn waiting_command(row: &Row) {
     eventually("a command has waited", || {
         others.iter_mut().for_each(|client| drop(client.line("GET k")));
         // The script is busy for a moment before it ends, and INFO fails then.
-        let info = server.client().shown("INFO stats");
+        let reply = server.client().line("INFO stats");
+        let info = String::from_utf8_lossy(reply.bytes().unwrap_or_default());
         info.contains("held_up_commands:") && !info.contains("held_up_commands:0")
     });
     witness.finds("EVAL took");
