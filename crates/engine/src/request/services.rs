@@ -31,6 +31,8 @@ const IDLE: Duration = Duration::from_millis(10);
 /// Wait for exclusive mode, in milliseconds, from which a slow command is assumed to have delayed
 /// the clients.
 const PROMPT_MS: i64 = 100;
+/// The time after such a wait in which no definition expires, in milliseconds.
+const EXPIRY_PAUSE_MS: i64 = 1000;
 /// Maximum number of background threads. More would contend for an index's lock.
 const THREADS_MAX: usize = 8;
 /// The commands that a query's hold delays.
@@ -250,7 +252,8 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
     }
 
     // A waiting command may be a query, which ends the idle time.
-    let is_due = expired.count() > 0 && engine.shards.tickets() == 0;
+    let is_paused = || asked_ms < services.expiry_resumes_ms.load(SeqCst);
+    let is_due = expired.count() > 0 && engine.shards.tickets() == 0 && !is_paused();
     if (is_due || services.has_unlogged_definitions.load(SeqCst))
         && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
     {
@@ -258,12 +261,15 @@ fn maintain(engine: &'static Engine, worker: &mut Worker) {
         debug_assert!(locked.holds_all(), "`expire` and `as_commands` need all shards");
         worker.work.writes = true;
         let has_unlogged_definitions = services.has_unlogged_definitions.swap(false, SeqCst);
-        // After a long wait, the queries that have waited too go first. They may end the idle time.
-        let is_prompt = worker.now.steady_ms - asked_ms < PROMPT_MS;
+
+        // After a long wait, queries may still lie unread in their sockets.
+        if worker.now.steady_ms - asked_ms >= PROMPT_MS {
+            services.expiry_resumes_ms.store(worker.now.steady_ms + EXPIRY_PAUSE_MS, SeqCst);
+        }
 
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             for service in services.all() {
-                if is_due && is_prompt {
+                if is_due && !is_paused() {
                     service.expire(data);
                 }
                 if has_unlogged_definitions {

@@ -11,7 +11,7 @@
 //! No waker is lost. A query tests the number of queries under the state's mutex. For the other
 //! conditions, the background threads wake all clients at short intervals, and once more when they end.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use ochre_command::module::Service;
@@ -30,6 +30,8 @@ pub struct Services {
     pub(crate) is_behind: AtomicBool,
     /// [`Services::repeat_definitions`] was called, and the definitions are not logged yet.
     pub(crate) has_unlogged_definitions: AtomicBool,
+    /// No definition expires before this time of the steady clock, in milliseconds.
+    pub(crate) expiry_resumes_ms: AtomicI64,
     /// A background thread has found no key to evict for the data that it builds.
     pub(crate) has_eviction_failed: AtomicBool,
     /// Number of background threads.
@@ -68,6 +70,7 @@ impl Services {
             state: Mutex::default(),
             is_behind: AtomicBool::new(false),
             has_unlogged_definitions: AtomicBool::new(false),
+            expiry_resumes_ms: AtomicI64::new(0),
             has_eviction_failed: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
             news: Condvar::default(),
