@@ -351,7 +351,7 @@ fn run_data<'a>(
         }
         long_since_ns = Some(engine.host.ticks_ns());
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
-    } else if cx.session.was_slow {
+    } else if cx.session.was_slow && !services::may_overtake(cx, row) {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
         detach::check_turn(cx, keys, false)?;
     }
