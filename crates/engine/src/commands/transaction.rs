@@ -202,7 +202,7 @@ fn run_queue(
     let is_long = !locked.is_exclusive()
         && commands.iter().any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
     if is_long {
-        detach::check_turn(cx, &keys, true)?;
+        detach::check_turn(cx, flags, &keys, true)?;
     }
 
     // The watches end before the queue runs, as in Redis and Valkey.

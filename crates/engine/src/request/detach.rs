@@ -9,7 +9,8 @@
 
 use ochre_base::token;
 use ochre_command::Key;
-use ochre_command::spec::{Extent, FEW, Preview};
+use ochre_command::spec::{Extent, FEW, Flags, Preview};
+use ochre_keyspace::admission::Obstacle;
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::Locked;
@@ -85,14 +86,21 @@ fn visits_large_part(row: &Row, call: &Preview<'_>) -> bool {
 
 /// Checks that a slow command may start. It must be retried if an older waiting command needs its
 /// keys. Without `is_known`, the command may not be slow, so only urgent waiting commands count.
+///
+/// A query overtakes the waiting commands while a script is slow. Those that need all data wait for
+/// the script anyway, and get their turn when it has ended.
 #[cold]
 pub(crate) fn check_turn(
     cx: &mut Context<'_>,
+    flags: Flags,
     keys: &[Key<'_>],
     is_known: bool,
 ) -> Result<(), Retry> {
-    let turn = cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), is_known);
-    turn.map_err(|ticket| Retry::new(ticket.into(), Scope::Write(keys)))
+    let is_query = flags.contains(Flags::QUERY);
+    match cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), is_known) {
+        Err(Obstacle::Ticket(_)) if is_query && cx.engine.scripts.lets_query_overtake() => Ok(()),
+        turn => turn.map_err(|obstacle| Retry::new(obstacle.into(), Scope::Write(keys))),
+    }
 }
 
 /// Asks for another thread to take over the event loop at once. Without that, the watchdog needs some

@@ -343,17 +343,15 @@ fn run_data<'a>(
     let mut detached = None;
     let mut long_since_ns = None;
     if detach::is_long(cx, &locked, row, args, keys) {
-        if !services::may_overtake(cx, row) {
-            detach::check_turn(cx, keys, true)?;
-        }
+        detach::check_turn(cx, row.spec.flags, keys, true)?;
         if !cx.session.was_overestimated || cx.worker.all_are_slow {
             detach::request_hand_off(engine, cx.worker);
         }
         long_since_ns = Some(engine.host.ticks_ns());
         detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
-    } else if cx.session.was_slow && !services::may_overtake(cx, row) {
+    } else if cx.session.was_slow {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
-        detach::check_turn(cx, keys, false)?;
+        detach::check_turn(cx, row.spec.flags, keys, false)?;
     }
 
     let call = Call { row, args, keys, may_block: !cx.worker.is_replaying() };

@@ -49,12 +49,6 @@ pub(crate) fn needs_admission(cx: &Context<'_>, row: &Row) -> bool {
         || may_be && (flags.intersects(always) || services.is_building())
 }
 
-/// Whether a query may go before older commands that wait for all data. They wait for a slow script
-/// anyway, and get their turn when it has ended.
-pub(crate) fn may_overtake(cx: &Context<'_>, row: &Row) -> bool {
-    row.spec.flags.contains(Flags::QUERY) && cx.engine.scripts.has_slow()
-}
-
 /// The decision of the services about a command.
 pub(crate) enum Verdict {
     /// The command may run.

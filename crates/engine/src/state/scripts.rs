@@ -87,6 +87,8 @@ pub struct ScriptEngine {
     slow_count: AtomicU32,
     busy: AtomicU32,
     slow: Mutex<Vec<Arc<Slow>>>,
+    /// Whether a query may be waiting that a slow script would let overtake.
+    has_waiting_query: AtomicBool,
     /// Memory used by each event loop's interpreter, in bytes.
     memory: Vec<CachePadded<AtomicUsize>>,
 }
@@ -107,6 +109,7 @@ impl ScriptEngine {
             slow_count: AtomicU32::new(0),
             busy: AtomicU32::new(0),
             slow: Mutex::default(),
+            has_waiting_query: AtomicBool::new(false),
             memory: (0..loops).map(|_| CachePadded::default()).collect(),
         }
     }
@@ -182,6 +185,21 @@ impl ScriptEngine {
     #[inline]
     pub(crate) fn has_slow(&self) -> bool {
         self.slow_count.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether any script is slow. If none is, the next slow script wakes the asking query.
+    pub(crate) fn lets_query_overtake(&self) -> bool {
+        let all = self.slow.lock();
+        if all.is_empty() {
+            self.has_waiting_query.store(true, Ordering::Relaxed);
+        }
+        !all.is_empty()
+    }
+
+    /// Lists a script as slow. Returns whether the caller must wake the waiting commands.
+    pub(crate) fn add_slow(&self, script: Arc<Slow>) -> bool {
+        self.change_slow(|all| all.push(script));
+        self.has_waiting_query.swap(false, Ordering::Relaxed)
     }
 
     /// The oldest script that is slow, but not yet busy.

@@ -26,7 +26,7 @@ impl ScriptWatch {
         let Self { engine, slow, threshold_ms } = self;
         let elapsed_ns = now_ns.saturating_sub(slow.since_ns);
         if elapsed_ns >= SLOW_NS && !slow.is_listed.swap(true, Ordering::Relaxed) {
-            engine.scripts.change_slow(|all| all.push(Arc::clone(slow)));
+            self.become_slow();
         }
         let elapsed_ms = elapsed_ns / 1_000_000;
         let is_overdue = *threshold_ms > 0 && elapsed_ms >= *threshold_ms;
@@ -37,6 +37,15 @@ impl ScriptWatch {
             return Some(Stop::Shutdown);
         }
         slow.is_killed().then_some(Stop::Abandoned)
+    }
+
+    #[cold]
+    fn become_slow(&self) {
+        let Self { engine, slow, .. } = self;
+        if engine.scripts.add_slow(Arc::clone(slow)) {
+            engine.shards.raise_version();
+            engine.shards.wake_all();
+        }
     }
 
     #[cold]
