@@ -77,6 +77,10 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
     let (_server, client) = compressed(&["--hash-seed", "1"]);
     let plain = ochre(&["--hash-seed", "1"]);
     let mut twins = Twins { clients: [client, plain.client()], compares: false };
+    // A hash whose fields have all expired exists until active expiry finds it, as in Redis.
+    for client in &mut twins.clients {
+        assert_eq!(client.shown("DEBUG SET-ACTIVE-EXPIRE 0"), "OK");
+    }
 
     let mut rows = generator::rows(&mut twins);
     rows.retain(|row| {
