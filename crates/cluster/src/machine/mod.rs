@@ -263,8 +263,13 @@ impl Machine {
         match input {
             Input::Tick => self.tick(),
             Input::Facts(facts) => {
-                self.facts = facts;
+                let before = std::mem::replace(&mut self.facts, facts);
                 self.check_manual_offset();
+
+                // The other nodes hide a replica with offset 0 from clients, because it is loading.
+                if self.my().facts.is_replica && before.offset > 0 && facts.offset == 0 {
+                    self.announce();
+                }
             }
             Input::Config(config) => {
                 self.config = *config;

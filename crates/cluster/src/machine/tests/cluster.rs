@@ -358,3 +358,16 @@ fn a_primary_may_forget_the_replica_of_a_running_manual_failover() {
     assert!(net.hosts[0].machine.manual.is_none());
     assert_eq!(net.view(0).owner(0).unwrap().id, net.id(0));
 }
+
+#[test]
+fn a_replica_announces_at_once_that_it_has_dropped_its_data() {
+    let mut net = Net::cluster(1);
+    net.pass(5000);
+    let offset = |net: &Net| net.view(1).node(&net.id(3)).unwrap().offset;
+    assert!(offset(&net) > 0);
+
+    net.hosts[3].facts.offset = 0;
+    net.handle(3, Input::Facts(net.hosts[3].facts));
+    net.deliver();
+    assert_eq!(offset(&net), 0);
+}
