@@ -46,13 +46,14 @@ def evalsha(script, rest):
     return f"EVALSHA {hashlib.sha1(script.encode()).hexdigest()} {rest}"
 
 
-# A number takes the place of each @, because the cost of a single key depends on its hash.
+# One of 50,000 numbers takes the place of each @, and one of 64 that of each %. The cost of a single
+# key depends on its place in the hash table.
 WORKLOADS = {
     "GET": "GET key:@",
     "SET": "SET key:@ value",
-    "SET-1KB": ["SET", "large", random.randbytes(512).hex()],
-    "SET-10KB": ["SET", "large", random.randbytes(5120).hex()],
-    "GET-10KB": "GET large",
+    "SET-1KB": ["SET", "large:%", random.randbytes(512).hex()],
+    "SET-10KB": ["SET", "large:%", random.randbytes(5120).hex()],
+    "GET-10KB": "GET large:%",
     "HGET": "HGET hash m@",
     "ZADD": "ZADD zset INCR 1 m@",
     "LRANGE-100": "LRANGE list 0 99",
@@ -114,8 +115,8 @@ class Server:
         """The instructions for one call."""
         self.control("zero")
         for _ in range(batches):
-            numbers = [str(random.randint(1, 50000)) for _ in range(PIPELINE)]
-            self.run(*([word.replace("@", number) for word in words] for number in numbers))
+            numbers = [random.randint(1, 50000) for _ in range(PIPELINE)]
+            self.run(*([word.replace("@", str(n)).replace("%", str(n % 64)) for word in words] for n in numbers))
         self.control("dump")
         [dump] = self.directory.glob("counts.*")
         total = int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
