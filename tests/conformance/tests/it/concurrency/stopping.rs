@@ -50,6 +50,24 @@ fn endless_reads(client: &mut Client) -> Vec<Vec<String>> {
 }
 
 #[test]
+fn a_waiting_query_goes_on_when_a_script_becomes_slow() {
+    let server = Server::ochre(&["--busy-reply-threshold", "600000"]);
+    let [client, admin, script] = &mut [(); 3].map(|()| server.client());
+    let reads = endless_reads(client);
+    let moment = Duration::from_millis(50);
+
+    let _reader = begin(&server, &reads[3]);
+    admin.send(&["SWAPDB", "1", "2"]);
+    eventually("a query yields to SWAPDB", || {
+        client.send(&["FT.SEARCH", "i", "*", "LIMIT", "0", "0"]);
+        client.reply_within(moment).unwrap().is_none()
+    });
+
+    script.send(&["EVAL", ENDLESS, "1", "other"]);
+    assert_eq!(line::show(&client.reply()), "[(int) 200]");
+}
+
+#[test]
 fn a_long_read_ends_with_its_client_and_with_the_server() {
     let mut server = Server::ochre(&["--io-threads", "1"]);
     let mut admin = server.client();

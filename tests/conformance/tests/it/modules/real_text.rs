@@ -217,26 +217,6 @@ fn a_query_does_not_wait_for_the_removals_of_a_mass_deletion() {
     assert_eq!(*at_once, client.line(query));
 }
 
-/// A script counts as slow after a millisecond. The other two commands often arrive before that.
-#[test]
-fn a_waiting_query_goes_on_when_a_script_becomes_slow() {
-    let options = ["--busy-reply-threshold", "600000", "--io-threads", "3"];
-    let server = Server::ochre(&options);
-    let [client, script, admin] = &mut [(); 3].map(|()| server.client());
-    client.line("FT.CREATE i PREFIX 1 d SCHEMA t TEXT");
-    client.line("EVAL \"for n = 1, 3000 do redis.call('HSET', 'd' .. n, 't', n) end\" 0");
-
-    for _ in 0..50 {
-        script.send(&["EVAL", "while true do end", "1", "other"]);
-        admin.send(&["SWAPDB", "1", "2"]);
-        assert_eq!(count(client, "*"), "[(int) 3000]");
-
-        ochre_testkit::raw::wait_until("the kill", || client.shown("SCRIPT KILL") == "OK");
-        script.reply();
-        admin.reply();
-    }
-}
-
 #[test]
 fn queries_pass_a_command_that_waits_for_a_slow_script() {
     let server = Server::ochre(&["--busy-reply-threshold", "600000", "--save", ""]);
