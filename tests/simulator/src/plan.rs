@@ -56,6 +56,11 @@ pub fn may_diverge(seed: u64) -> bool {
     plan.servers.iter().any(|server| server.is_misconfigured)
 }
 
+/// Whether a seed has search, if it has a cluster.
+pub fn may_search(seed: u64) -> bool {
+    seed % 40 == 26
+}
+
 /// The files that a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Persistence {

@@ -93,3 +93,6 @@ pub fn may_show_on_kubernetes(fault: &str, seed: u64) -> bool {
 /// The faults that only a diverged replica can show. A search skips the seeds without one.
 pub const NEED_DIVERGENCE: &[&str] =
     &["IgnoreFailedSelect", "AwaitDiverged", "LeaveDivergedBehind"];
+
+/// The faults that only a query can show. A search skips the seeds without queries.
+pub const NEED_QUERIES: &[&str] = &["NoSlotCheck", "NoHold", "LocalStatistics"];
