@@ -139,30 +139,30 @@ impl WordLock {
     }
 }
 
-#[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
+#[cfg(not(any(miri, feature = "shuttle")))]
 fn now_us() -> Option<u64> {
     Some(ochre_os::time::monotonic().as_micros() as u64)
 }
 
 /// Always `None`: this build does not measure lock waits.
-#[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]
+#[cfg(any(miri, feature = "shuttle"))]
 fn now_us() -> Option<u64> {
     None
 }
 
 /// Sleeps unless the word has changed from `was`.
-#[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
+#[cfg(not(any(miri, feature = "shuttle")))]
 fn sleep_on(word: &AtomicU32, was: u32) {
     ochre_os::sync::futex_wait(word, was, NAP);
 }
 
-#[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
+#[cfg(not(any(miri, feature = "shuttle")))]
 fn wake_one(word: &AtomicU32) {
     ochre_os::sync::futex_wake(word);
 }
 
 /// Models a sleep without any wake-up, because mutual exclusion must not depend on one.
-#[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]
+#[cfg(any(miri, feature = "shuttle"))]
 fn sleep_on(_: &AtomicU32, _: u32) {
     #[cfg(feature = "shuttle")]
     shuttle::thread::yield_now();
@@ -170,7 +170,7 @@ fn sleep_on(_: &AtomicU32, _: u32) {
     std::thread::park_timeout(NAP);
 }
 
-#[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]
+#[cfg(any(miri, feature = "shuttle"))]
 fn wake_one(_: &AtomicU32) {}
 
 #[cfg(all(test, not(feature = "shuttle")))]

@@ -322,10 +322,11 @@ impl Target {
     }
 
     fn dial(&self, address: &SocketAddr) -> io::Result<TcpStream> {
-        use rustix::net::{AddressFamily, SocketType, ipproto};
+        use rustix::net::{AddressFamily, SocketType};
         if self.uses_mptcp {
+            let protocol = ochre_os::platform::MPTCP.ok_or(io::ErrorKind::Unsupported)?;
             let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-            let socket = rustix::net::socket(family, SocketType::STREAM, Some(ipproto::MPTCP))?;
+            let socket = rustix::net::socket(family, SocketType::STREAM, Some(protocol))?;
             rustix::net::connect(&socket, address)?;
             return Ok(socket.into());
         }

@@ -261,8 +261,8 @@ pub struct Facts {
     pub certificate_expiry_s: Option<i64>,
     /// CPU time of the process in the kernel and in user mode, in seconds.
     pub cpu: (f64, f64),
-    /// The part of `cpu` that the event loops have used.
-    pub loops_cpu: (f64, f64),
+    /// The part of `cpu` that the event loops have used, if the system tells it.
+    pub loops_cpu: Option<(f64, f64)>,
 }
 
 /// The memory of the process, as the kernel and the allocator report it.

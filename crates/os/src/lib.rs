@@ -3,6 +3,7 @@
 //! - [`thread`], [`sync`], [`channel`]: threads, and the ways in which they wait for each other;
 //! - [`time`], [`random`]: clocks and random bytes;
 //! - [`net`], [`poll`]: sockets and their events;
+//! - [`platform`]: all that only Linux has, with fallbacks;
 //! - [`process`]: the process, its signals and its variables. The crate `disk` keeps its disk in one.
 //!
 //! Each call goes to the standard library or a well-known crate, unless the calling thread belongs
@@ -13,6 +14,7 @@
 
 pub mod channel;
 pub mod net;
+pub mod platform;
 pub mod poll;
 pub mod process;
 pub mod random;

@@ -13,11 +13,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, writev};
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, recv, send};
 use socket2::{Domain, Protocol, SockAddr, TcpKeepalive, Type};
 
+use crate::platform;
 use crate::simulation::{Endpoint, Resource, Simulation};
 
 /// The addresses of a host, which is a name or an IP address. May block for seconds.
@@ -96,10 +96,7 @@ impl Socket {
     /// none.
     pub fn accept(&self) -> io::Result<Self> {
         Ok(Self(match &self.0 {
-            Resource::System(socket) => {
-                let flags = rustix::net::SocketFlags::NONBLOCK | rustix::net::SocketFlags::CLOEXEC;
-                Resource::System(rustix::net::accept_with(socket, flags)?.into())
-            }
+            Resource::System(socket) => Resource::System(platform::accept(socket)?),
             Resource::Simulated(simulation, id) => {
                 Resource::Simulated(*simulation, simulation.kernel().network.accept(*id)?)
             }
@@ -167,13 +164,9 @@ impl Socket {
         self.call(socket2::Socket::take_error, |end| end.error.map(io::Error::from))
     }
 
-    /// Whether the peer has closed the connection. Costs one system call.
+    /// Whether the peer has closed the connection. It asks the kernel.
     pub fn has_hung_up(&self) -> bool {
-        let ask = |socket: &socket2::Socket| {
-            let mut watched = [PollFd::new(socket, PollFlags::RDHUP)];
-            Ok(poll(&mut watched, Some(&Timespec::default()))? > 0)
-        };
-        self.call(ask, |end| end.is_read_closed()).unwrap_or(false)
+        self.call(platform::has_hung_up, |end| end.is_read_closed()).unwrap_or(false)
     }
 
     /// Makes reads and writes fail with `WouldBlock` instead of waiting.
@@ -245,7 +238,7 @@ impl Socket {
     #[inline]
     pub fn send(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match (&self.0, parts) {
-            (Resource::System(socket), [one]) => Ok(send(socket, one, SendFlags::NOSIGNAL)?),
+            (Resource::System(socket), [one]) => Ok(send(socket, one, platform::SEND_FLAGS)?),
             (Resource::System(socket), _) => Ok(writev(socket, parts)?),
             (Resource::Simulated(simulation, id), _) => simulation.send(*id, parts),
         }
@@ -315,6 +308,8 @@ mod tests {
             socket.local_addr().unwrap().ip().to_string()
         };
         assert_eq!(source(None), "127.0.0.1");
+        // Other systems have only one loopback address.
+        #[cfg(target_os = "linux")]
         assert_eq!(source(Some("127.0.0.2")), "127.0.0.2");
         assert_eq!(source(Some("192.0.2.1")), "127.0.0.1", "not local");
         assert_eq!(source(Some("::1")), "127.0.0.1", "of another family");

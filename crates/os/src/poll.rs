@@ -1,4 +1,4 @@
-//! Events of sockets, with the interface of `mio`: epoll, edge-triggered.
+//! Events of sockets, with the interface of `mio`: epoll or kqueue, edge-triggered.
 
 use std::io;
 use std::os::fd::AsRawFd;

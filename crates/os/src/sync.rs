@@ -7,8 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use rustix::thread::futex;
-
+use crate::platform;
 use crate::simulation::{Queue, Simulation};
 use crate::thread::preemption_point;
 
@@ -219,10 +218,7 @@ impl<G: DerefMut> DerefMut for RwLockGuard<G> {
 /// Sleeps if `word` is `expected`, until [`futex_wake`] or for `timeout`. May return earlier.
 pub fn futex_wait(word: &AtomicU32, expected: u32, timeout: Duration) {
     let Some(simulation) = Simulation::current() else {
-        let timeout = futex::Timespec::try_from(timeout).ok();
-        // The caller looks at the word again after any outcome.
-        let _ = futex::wait(word, futex::Flags::PRIVATE, expected, timeout.as_ref());
-        return;
+        return platform::futex_wait(word, expected, timeout);
     };
     if word.load(Ordering::Relaxed) == expected {
         simulation.wait(Queue::of(word), Some(timeout));
@@ -233,7 +229,6 @@ pub fn futex_wait(word: &AtomicU32, expected: u32, timeout: Duration) {
 pub fn futex_wake(word: &AtomicU32) {
     match Simulation::current() {
         Some(simulation) => simulation.wake(Queue::of(word)),
-        // If the call fails, the sleeper's timeout covers it.
-        None => drop(futex::wake(word, futex::Flags::PRIVATE, 1)),
+        None => platform::futex_wake(word),
     }
 }

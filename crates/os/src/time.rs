@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::platform::BOOT_CLOCK;
 use crate::simulation::Simulation;
 
 /// The wall clock, as the time since 1970. It may step in either direction.
@@ -22,11 +23,7 @@ pub fn monotonic() -> Duration {
 
 /// A monotonic clock that goes on while the machine is suspended, for leases.
 pub fn since_boot() -> Duration {
-    #[cfg(target_os = "linux")]
-    const CLOCK: ClockId = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    const CLOCK: ClockId = ClockId::Monotonic;
-    Simulation::current().map_or_else(|| read(CLOCK), Simulation::now)
+    Simulation::current().map_or_else(|| read(BOOT_CLOCK), Simulation::now)
 }
 
 /// CPU time of the calling thread. A simulated thread uses none.

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
+use ochre_os::platform;
 use ochre_simulator::plan::{Topology, is_synchronous, may_diverge, may_search};
 use ochre_simulator::planted::{
     self, NEED_DIVERGENCE, NEED_QUERIES, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES,
 };
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// The real time after which a seed counts as hung.
 const HUNG_AFTER: Duration = seconds(600);
@@ -106,17 +106,9 @@ fn main() -> Result<ExitCode> {
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Keeps this thread and its children on one CPU.
-fn pin(cpu: usize) -> Result<()> {
-    let mut set = CpuSet::new();
-    set.set(cpu);
-    Ok(sched_setaffinity(None, &set)?)
-}
-
 /// Runs a seed in a new process.
 fn run_child(seed: u64, options: &Options) -> Result<Report> {
-    // This name stays valid if a build replaces the program.
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(platform::own_program()?);
     command.arg(format!("--seed={seed}")).args(options.planted.map(|it| format!("--plant={it}")));
     command.args(options.on_kubernetes.then_some("--kubernetes"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -167,15 +159,13 @@ fn run_many(options: &Options) -> Result<bool> {
     let seeds = Arc::new(Mutex::new(seeds));
 
     let (sender, results) = mpsc::channel();
-    let allowed = sched_getaffinity(None)?;
-    let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
     let mut workers = Vec::new();
-    for cpu in cpus.take(ochre_os::thread::cpus()) {
+    for cpu in 0..ochre_os::thread::cpus() {
         let options = options.clone();
         let seeds = Arc::clone(&seeds);
         let sender = sender.clone();
         workers.push(std::thread::spawn(move || {
-            pin(cpu)?;
+            platform::pin_to_cpu(Some(cpu));
             work(&options, &*seeds, &sender)
         }));
     }

@@ -17,6 +17,8 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 
+use ochre_os::platform::IS_PORTABLE;
+
 /// Records that the running test leaves a check out. Tests that lack the same thing give the same
 /// `reason`, such as "valkey-server is not installed".
 ///
@@ -54,6 +56,15 @@ pub fn may_use(tool: &str, is_installed: bool) -> bool {
         skip(&format!("{tool} is not installed"));
     }
     is_installed
+}
+
+/// Whether the server has `feature`, which only Linux has. If not, the check is recorded as skipped.
+#[must_use]
+pub fn has_from_linux(feature: &str) -> bool {
+    if IS_PORTABLE {
+        skip(&format!("the portable build lacks {feature}"));
+    }
+    !IS_PORTABLE
 }
 
 pub(crate) fn is_tier(name: &str) -> bool {

@@ -100,7 +100,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("kit", &["server"]),
-    ("cli", &["base", "net", "resp", "search"]),
+    ("cli", &["os", "base", "net", "resp", "search"]),
     ("benchmark", &["base", "cli", "net", "resp"]),
     ("testkit", &["os", "base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),
@@ -221,6 +221,10 @@ fn file(name: &str, text: &str) -> Vec<String> {
     }
     if !is_test {
         complaints.extend(layers::complaints(name, code));
+    }
+    let must_be_portable = name.starts_with("crates/") && !name.ends_with("/platform/linux.rs");
+    if must_be_portable && !is_test && (code.contains("\"/proc/") || code.contains("\"/sys/")) {
+        complaints.push(format!("{name}: only `os/platform/linux` may name the files of Linux"));
     }
     // The strings are split so that this file passes its own check.
     for place in [concat!("/ro", "ot/"), concat!("/wo", "rk/")] {

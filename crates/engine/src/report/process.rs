@@ -73,7 +73,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         OS: facts.os,
         ARCH_BITS: usize::BITS,
         MONOTONIC_CLOCK: "CPU counter",
-        MULTIPLEXING_API: "epoll",
+        MULTIPLEXING_API: ochre_os::platform::POLL_API,
         ATOMICVAR_API: "rust",
         GCC_VERSION: "0.0.0",
         PROCESS_ID: facts.pid,
@@ -210,7 +210,6 @@ fn policy_name(engine: &Engine) -> String {
 
 pub(super) fn cpu(server: &Observed, out: &mut Report) {
     let (system, user) = server.facts.cpu;
-    let (loops_system, loops_user) = server.facts.loops_cpu;
 
     // The mean event loop stands for the main thread. As in Redis, a rate of 1 is full load.
     let mean = |seconds: f64| Value::Real(seconds / server.engine.mailboxes.len() as f64, 6);
@@ -220,8 +219,14 @@ pub(super) fn cpu(server: &Observed, out: &mut Report) {
         USED_CPU_USER: Value::Real(user, 6),
         USED_CPU_SYS_CHILDREN: Value::Real(0.0, 6),
         USED_CPU_USER_CHILDREN: Value::Real(0.0, 6),
-        USED_CPU_SYS_MAIN_THREAD: mean(loops_system),
-        USED_CPU_USER_MAIN_THREAD: mean(loops_user),
+    );
+    if let Some((system, user)) = server.facts.loops_cpu {
+        fields!(out,
+            USED_CPU_SYS_MAIN_THREAD: mean(system),
+            USED_CPU_USER_MAIN_THREAD: mean(user),
+        );
+    }
+    fields!(out,
         USED_ACTIVE_TIME_MAIN_THREAD: mean(server.stats.cycle_us as f64 / 1e6),
     );
 }

@@ -147,9 +147,7 @@ impl Simulation {
         }));
 
         // On one CPU a turn passes several times faster. New threads inherit it.
-        let mut cpu = rustix::thread::CpuSet::new();
-        cpu.set(rustix::thread::sched_getcpu());
-        let _is_only_slower = rustix::thread::sched_setaffinity(None, &cpu);
+        crate::platform::pin_to_cpu(None);
         simulation
     }
 

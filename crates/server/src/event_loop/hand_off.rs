@@ -36,6 +36,7 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::own_keys::OwnKeys;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::admission::SLOW_MAX;
+use ochre_os::platform;
 use ochre_os::sync::Mutex;
 use ochre_os::thread::{self, JoinHandle, Thread};
 
@@ -68,7 +69,7 @@ struct LoopSlot {
     slot: HandOffSlot<Box<Io>>,
     /// Number of times the event loop was parked to run client commands.
     client_runs: AtomicU64,
-    /// Kernel thread ID of the event loop's owner.
+    /// Kernel thread ID of the event loop's owner; 0 if it is unknown.
     thread: AtomicI32,
     /// The watchdog is asleep; the next client command must wake it.
     unwatched: AtomicBool,
@@ -208,16 +209,6 @@ struct Seen {
     used_ns: u64,
 }
 
-/// CPU time that a thread has used, in nanoseconds.
-fn cpu_time(thread: i32) -> u64 {
-    let text = crate::process::read_system_file(&format!("/proc/self/task/{thread}/schedstat"));
-    text.ok().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
-}
-
-fn own_thread_id() -> i32 {
-    rustix::thread::gettid().as_raw_nonzero().get()
-}
-
 impl EventLoop {
     /// Starts a thread. It serves its event loop, or waits as a spare until it is given a loop.
     pub(crate) fn start(self) -> io::Result<()> {
@@ -244,7 +235,9 @@ impl EventLoop {
         let pool = &self.shared.pool;
         loop {
             if self.has_loop() {
-                self.loop_slot().thread.store(own_thread_id(), Ordering::Relaxed);
+                self.loop_slot()
+                    .thread
+                    .store(platform::thread_id().unwrap_or(0), Ordering::Relaxed);
                 if let Err(error) = pool.time.measure(|| self.run()) {
                     *pool.failure.lock() = Some(error);
                     self.engine.stop();
@@ -341,7 +334,8 @@ impl EventLoop {
                 let used_ns = if is_declared_long {
                     0
                 } else {
-                    cpu_time(event_loop.thread.load(Ordering::Relaxed))
+                    let time = platform::cpu_time_of(event_loop.thread.load(Ordering::Relaxed));
+                    time.map_or(0, |it| it.as_nanos() as u64)
                 };
                 if seen.polls == 0 {
                     seen.used_ns = used_ns;

@@ -10,15 +10,13 @@
 //! itself is idle the thread is not throttled, because other programs might keep the machine busy
 //! forever.
 //!
-//! Failure: without `/proc/stat` the share stays unchanged, initially at the minimum. The thread
-//! does not sleep while writers' captures pile up, because they would exhaust memory.
-//!
-//! Source: proc(5), `/proc/stat`.
+//! Failure: if the idle time is unknown, the share stays at the minimum while the server is busy. The
+//! thread does not sleep while writers' captures pile up, because they would exhaust memory.
 
 use std::time::Duration;
 
-use ochre_os::thread;
 use ochre_os::time::{process_time, thread_time};
+use ochre_os::{platform, simulation, thread};
 
 use crate::process::clock::Clock;
 
@@ -26,8 +24,6 @@ use crate::process::clock::Clock;
 const WORK_NS: u64 = 250_000;
 /// Load sampling interval in nanoseconds: several kernel ticks.
 const POLL_INTERVAL_NS: u64 = 50_000_000;
-/// Nanoseconds of a tick of `/proc/stat`: USER_HZ is 100 on Linux.
-const TICK_NS: u64 = 10_000_000;
 /// Minimum share of a CPU, in percent. Less prolongs a save under load, more takes CPU time from
 /// clients.
 const LEAST: u64 = 25;
@@ -118,11 +114,13 @@ fn thread_ns() -> u64 {
 }
 
 fn sample(clock: &Clock) -> Option<CpuSample> {
-    let text = crate::process::read_system_file("/proc/stat").ok()?;
-    // cpu user nice system idle ...
-    let idle: u64 = text.lines().next()?.split_whitespace().nth(4)?.parse().ok()?;
+    if simulation::is_on() {
+        return None;
+    }
+
+    let idle_ns = platform::idle_time().unwrap_or_default().as_nanos() as u64;
     let others_ns = process_time().saturating_sub(thread_time()).as_nanos() as u64;
-    Some(CpuSample { at_ns: clock.ticks_ns(), idle_ns: idle * TICK_NS, others_ns })
+    Some(CpuSample { at_ns: clock.ticks_ns(), idle_ns, others_ns })
 }
 
 #[cfg(test)]

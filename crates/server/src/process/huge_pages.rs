@@ -11,7 +11,7 @@
 //!
 //! Failure: if the kernel lacks huge pages or the system call, nothing changes.
 
-use rustix::thread::disable_transparent_huge_pages;
+use ochre_os::platform;
 
 /// Fixed allowance for RSS above used memory: code, buffers and stacks.
 const SLACK: u64 = 24 << 20;
@@ -46,7 +46,7 @@ fn choose(wanted: bool) {
     if !crate::process::instance::owns_process() {
         return;
     }
-    if disable_transparent_huge_pages(!wanted).is_err() {
+    if platform::allow_huge_pages(wanted).is_err() {
         crate::process::log::debug(
             "Cannot apply huge-pages: the kernel does not support the per-process setting",
         );

@@ -6,21 +6,11 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
-use ochre_os::simulation;
+use ochre_os::platform::thread_usage;
 
 thread_local! {
-    /// The result of this thread's last [`thread_time`] that was charged or skipped.
+    /// The result of this thread's last [`thread_usage`] that was charged or skipped.
     static LAST: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
-}
-
-/// This thread's CPU time in the kernel and in user mode, in microseconds.
-fn thread_time() -> (i64, i64) {
-    let usage = getrusage(UsageWho::RUSAGE_THREAD).ok().filter(|_| !simulation::is_on());
-    usage.map_or((0, 0), |it| {
-        (it.system_time().num_microseconds(), it.user_time().num_microseconds())
-    })
 }
 
 /// The total CPU time of one server's event loops.
@@ -33,7 +23,7 @@ pub(crate) struct LoopTime {
 impl LoopTime {
     /// Runs an event loop on this thread. The thread's earlier time is not counted.
     pub(crate) fn measure<T>(&self, run: impl FnOnce() -> T) -> T {
-        LAST.set(thread_time());
+        LAST.set(thread_usage().unwrap_or_default());
         let result = run();
         self.charge();
         result
@@ -41,16 +31,16 @@ impl LoopTime {
 
     /// Adds this thread's time since the last call.
     pub(crate) fn charge(&self) {
-        let (system, user) = thread_time();
+        let Some((system, user)) = thread_usage() else { return };
         let (last_system, last_user) = LAST.replace((system, user));
 
         self.system_us.fetch_add(system - last_system, Ordering::Relaxed);
         self.user_us.fetch_add(user - last_user, Ordering::Relaxed);
     }
 
-    /// The time in the kernel and in user mode, in seconds.
-    pub(crate) fn seconds(&self) -> (f64, f64) {
+    /// The time in the kernel and in user mode, in seconds, if the system tells it.
+    pub(crate) fn seconds(&self) -> Option<(f64, f64)> {
         let seconds = |us: &AtomicI64| us.load(Ordering::Relaxed) as f64 / 1e6;
-        (seconds(&self.system_us), seconds(&self.user_us))
+        thread_usage().map(|_| (seconds(&self.system_us), seconds(&self.user_us)))
     }
 }

@@ -1,7 +1,6 @@
 //! The server as a process of the operating system. Nothing here knows clients or files of data.
 
 pub(crate) mod allocator;
-pub(crate) mod background;
 pub(crate) mod clock;
 pub(crate) mod configuration;
 pub(crate) mod container;
@@ -13,6 +12,7 @@ pub(crate) mod log;
 pub(crate) mod loop_time;
 pub(crate) mod oom_score;
 pub(crate) mod open_files;
+pub(crate) mod pid_file;
 pub(crate) mod private_dir;
 pub(crate) mod signals;
 pub(crate) mod supervise;
@@ -48,7 +48,7 @@ pub(crate) fn unfinished_snapshot(dir: &Path) -> PathBuf {
     dir.join(format!("temp-{}.rdb", ochre_os::process::id()))
 }
 
-/// Reads a file that describes the system, such as one in /proc. A simulated system has none.
+/// Reads a file that describes the system, such as /etc/group. A simulated system has none.
 #[expect(clippy::disallowed_methods, reason = "the server does not store these files")]
 pub(crate) fn read_system_file(path: &str) -> io::Result<String> {
     if ochre_os::simulation::is_on() {

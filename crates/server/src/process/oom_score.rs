@@ -14,11 +14,11 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_config::snapshot::{OomMode, OomScore as Rule};
+use ochre_os::platform;
 use ochre_os::sync::Mutex;
 
 use crate::process::log;
 
-const FILE: &str = "/proc/self/oom_score_adj";
 /// Lowest score, meaning "never kill". The kernel's range is -1000 to 1000.
 const MIN: i64 = -1000;
 const MAX: i64 = 1000;
@@ -64,7 +64,7 @@ impl OomScore {
         if let Some(rule) = state.rule
             && let Err(error) = state.act(rule, is_replica())
         {
-            log::warning(&format!("Unable to write {FILE}: {error}"));
+            log::warning(&format!("Unable to write oom_score_adj: {error}"));
         }
         self.role.store(version, Ordering::Release);
     }
@@ -77,10 +77,9 @@ impl State {
         }
         let base = match self.base {
             Some(base) => base,
-            None => read()?,
+            None => platform::oom_score()?,
         };
-        #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
-        std::fs::write(FILE, score(rule, base, is_replica).to_string())?;
+        platform::set_oom_score(score(rule, base, is_replica))?;
         self.base = (rule.mode != OomMode::Left).then_some(base);
         Ok(())
     }
@@ -94,12 +93,6 @@ fn score(rule: Rule, base: i64, is_replica: bool) -> i64 {
         OomMode::Absolute => value,
     };
     score.clamp(MIN, MAX)
-}
-
-fn read() -> io::Result<i64> {
-    let text = crate::process::read_system_file(FILE)?;
-    let bad = |_| io::Error::new(io::ErrorKind::InvalidData, "no number in oom_score_adj");
-    text.trim().parse().map_err(bad)
 }
 
 #[cfg(test)]

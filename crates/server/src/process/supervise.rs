@@ -11,13 +11,12 @@
 //! Source: sd_notify(3); behaviour of redis-server 7.0.15.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use ochre_config::snapshot::Supervised;
 use ochre_os::channel::{RecvTimeoutError, Sender, channel};
-use ochre_os::thread;
+use ochre_os::{platform, thread};
 use rustix::process::{Signal, getpid, kill_process};
 
 /// Interval between timeout extensions.
@@ -124,7 +123,7 @@ pub(crate) struct Busy {
 
 fn notify(address: &str, state: &str) -> io::Result<()> {
     let address = match address.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => platform::abstract_address(name)?,
         None => SocketAddr::from_pathname(address)?,
     };
     let socket = UnixDatagram::unbound()?;
@@ -163,11 +162,13 @@ mod tests {
         let dir = scratch_dir("notify");
         let path = dir.join("notify");
         let name = format!("ochre-unit-{}", std::process::id());
-        let abstract_address = SocketAddr::from_abstract_name(&name).unwrap();
-        for (socket, address) in [
-            (UnixDatagram::bind(&path).unwrap(), path.display().to_string()),
-            (UnixDatagram::bind_addr(&abstract_address).unwrap(), format!("@{name}")),
-        ] {
+        let mut sockets = vec![(UnixDatagram::bind(&path).unwrap(), path.display().to_string())];
+        if !platform::IS_PORTABLE {
+            let address = platform::abstract_address(&name).unwrap();
+            sockets.push((UnixDatagram::bind_addr(&address).unwrap(), format!("@{name}")));
+        }
+
+        for (socket, address) in sockets {
             let manager = Manager::Systemd(address);
             manager.ready();
             manager.stopping();

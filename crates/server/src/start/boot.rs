@@ -133,8 +133,7 @@ fn run_sentinel(args: &[OsString]) -> ExitCode {
 /// directory of the retained files.
 fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     // If memory runs out, the kernel should end this process and not the server.
-    #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
-    drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
+    drop(ochre_os::platform::set_oom_score(1000));
     let (dir, options) = args.split_first().context("the held directory is missing")?;
     let (config, _) = load(defaults()?, options)?;
     let settings = Settings::of(&config);

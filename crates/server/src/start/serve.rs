@@ -13,7 +13,7 @@ use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
 use ochre_engine::version::{OCHRE, REPORTED};
 
-use crate::process::background::{self, PidFile};
+use crate::process::pid_file::{self, PidFile};
 use crate::process::supervise::Manager;
 use crate::process::{container, log, open_files};
 use crate::sockets::listening::Early;
@@ -62,7 +62,8 @@ fn run(
     let mut early = Early::default();
     if background {
         early = Early::open(&settings);
-        background::daemonize().map_err(|error| anyhow::anyhow!("Failed to daemonize: {error}"))?;
+        ochre_os::platform::daemonize()
+            .map_err(|error| anyhow::anyhow!("Failed to daemonize: {error}"))?;
     }
 
     if purpose.is_sentinel() {
@@ -126,6 +127,6 @@ fn fit_clients(config: &mut Config, settings: Settings) -> Settings {
 }
 
 fn write_pid_file(settings: &Settings, background: bool) -> Option<PidFile> {
-    let default = background.then(|| background::DEFAULT_PID_FILE.into());
+    let default = background.then(|| pid_file::DEFAULT_PID_FILE.into());
     settings.pidfile.clone().or(default).and_then(|path| PidFile::write(&path))
 }

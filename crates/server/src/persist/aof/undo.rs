@@ -192,8 +192,7 @@ fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
 /// Starts the process that extracts deleted keys. Returns it with its output.
 fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixStream)> {
     let dir = deletion.hold.as_ref().map(|hold| hold.dir.clone()).unwrap_or_default();
-    // This path leads to the running program, even if an upgrade has replaced its file.
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(ochre_os::platform::own_program()?);
     command.arg0("ochre-server").arg(OPTION).arg(dir);
     command.args(["--io-threads", "1", "--save", "", "--loglevel", "nothing"]);
     command.args(["--aof-load-truncated", "no", "--latency-tracking", "no"]);

@@ -352,6 +352,10 @@ fn oom_score(server: &Server) -> i64 {
 /// The OOM score is updated before the reply to a role or configuration change.
 #[test]
 fn the_oom_score_follows_directives_and_role() {
+    if !ochre_testkit::skip::has_from_linux("the OOM score") {
+        return;
+    }
+
     let server = debug_server(&["--oom-score-adj-values", "10 20 30"]);
     let mut client = server.client();
     let base = oom_score(&server);

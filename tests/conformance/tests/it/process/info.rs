@@ -238,6 +238,10 @@ fn a_snapshot_shows_its_progress() {
 
 #[test]
 fn the_time_of_the_main_thread_is_that_of_one_event_loop() {
+    if !ochre_testkit::skip::has_from_linux("the CPU time of a thread") {
+        return;
+    }
+
     let server = Server::ochre(&["--io-threads", "4"]);
     let mut client = server.client();
     let seconds = |suffix: &str| -> f64 {

@@ -1,20 +1,12 @@
-//! Daemonizing (`daemonize`) and the PID file.
+//! The PID file.
 
 #![expect(clippy::disallowed_methods, reason = "the PID file ends with the process")]
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 /// PID file of a daemonized server without a `pidfile` directive.
 pub(crate) const DEFAULT_PID_FILE: &str = "/var/run/ochre.pid";
-
-/// Detaches from the terminal and continues as a child of init; the original process exits with 0.
-/// Keeps the working directory. Must be called before any thread is spawned, because only the
-/// caller survives.
-pub(crate) fn daemonize() -> io::Result<()> {
-    nix::unistd::daemon(true, false).map_err(io::Error::from)
-}
 
 /// The PID file of the running process.
 #[derive(Debug)]
