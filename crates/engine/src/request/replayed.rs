@@ -31,6 +31,11 @@ const ERRORS_SHOWN: u64 = 20;
 /// Maximum length of a logged error text, in bytes.
 const ERROR_SHOWN: usize = 200;
 
+/// The error for a membership that cannot be read. It counts as a refused write: a member that
+/// skipped it would vote by outdated members.
+pub(crate) const UNKNOWN_MEMBERSHIP: ReplyError =
+    ReplyError::fixed("ERR The membership has an unknown format, perhaps that of a newer version");
+
 /// Grants a session all permissions.
 pub(crate) fn allow_all(session: &mut Session) {
     session.access.unrestricted = true;
@@ -67,6 +72,8 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let text = shown(&error.0);
     cx.worker.replay_outcome.error = Some(text.clone());
 
+    let is_membership = error.0 == UNKNOWN_MEMBERSHIP.0;
+    let refused = refused || is_membership;
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = is_replica && engine.loading.is_on();
@@ -98,9 +105,10 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         trace::emit(|| Trace::StreamError { error: line.clone() });
     }
 
+    let is_write = is_membership
+        || row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS));
     // A writable replica's own clients may have caused a command to fail.
-    let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))
-        && (refused || settings.replica.read_only || engine.group.is_on());
+    let is_lost = is_write && (refused || settings.replica.read_only || engine.group.is_on());
     let divergence = || Divergence { offset: engine.log.end(), reason: line };
     if is_replica && is_lost && engine.primary_link.diverge(divergence()) {
         group::with(engine, Machine::diverge);

@@ -234,3 +234,19 @@ impl fmt::Display for Identity {
         write!(f, "{},{},{},{}", self.id, self.current_term, self.acknowledged, self.is_unclean)
     }
 }
+
+#[cfg(test)]
+#[test]
+fn the_messages_of_version_0_1_are_read_also_with_further_fields() {
+    const STATUS: &str = "66799bde70774b9d,1,3,5765627a27bdd512,2:2654,77,2:2000,false,16,true";
+
+    for (is_vote, rest) in [(true, "3 true 9456729601f3a5a3,"), (false, "3 true db-0:6379 900")] {
+        let text = format!("{STATUS} {rest}");
+        let request = Request::parse(is_vote, &text).unwrap();
+        assert_eq!(request.to_string(), text);
+        assert_eq!(Request::parse(is_vote, &format!("{STATUS},new {rest} new")), Some(request));
+    }
+
+    let response = Response::parse(&format!("yes {STATUS},new new")).unwrap();
+    assert_eq!(response.to_string(), format!("yes {STATUS}"));
+}

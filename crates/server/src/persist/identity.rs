@@ -10,7 +10,7 @@
 //! - `diverged IDENTITY MEMBERSHIP`: the data counts for nothing, and the node acknowledges nothing.
 //!
 //! Failure: a missing or damaged file gives the node a new ID, which is always safe. If a vote
-//! cannot be stored, it is not given.
+//! cannot be stored, it is not given. A sound file in an unknown format stops the start.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -86,18 +86,25 @@ fn write(path: &Path, stored: &Stored) -> io::Result<()> {
 
 /// The content of the file; `None` if it is missing or damaged.
 fn read(settings: &Settings) -> Option<Stored> {
+    parse(&read_verified(settings)?)
+}
+
+/// The text of the file, if its checksum is right.
+fn read_verified(settings: &Settings) -> Option<String> {
     let line = disk::read_text(&settings.dir.join(NAME)).ok()?;
     let (text, checksum) = line.trim_end().rsplit_once(' ')?;
-    if u64::from_str_radix(checksum, 16) != Ok(key_of(text.as_bytes())) {
-        return None;
-    }
+    (u64::from_str_radix(checksum, 16) == Ok(key_of(text.as_bytes()))).then(|| text.to_owned())
+}
 
+fn parse(text: &str) -> Option<Stored> {
     let mut words = text.splitn(3, ' ');
     let word = words.next()?;
     let kind = [ALWAYS, CLOSED, DIVERGED].into_iter().find(|kind| *kind == word)?;
     let mut identity = Identity::parse(words.next()?)?;
     identity.is_unclean |= kind == ALWAYS;
-    Some(Stored { identity, kind, membership: words.next().and_then(Membership::parse) })
+
+    let membership = if kind == DIVERGED { Some(Membership::parse(words.next()?)?) } else { None };
+    Some(Stored { identity, kind, membership })
 }
 
 /// Decides whether the node keeps its stored ID. A diverged one gives up the data that it has loaded.
@@ -129,6 +136,10 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
 
 /// Ends the stored ID if this start will not load the files that it belongs to.
 pub(crate) fn check_before_load(settings: &Settings, is_recovery: bool) -> io::Result<()> {
+    if read_verified(settings).is_some_and(|text| parse(&text).is_none()) {
+        return Err(io::Error::other("it has an unknown format, perhaps that of a newer version"));
+    }
+
     let has_aof =
         || settings.append_only && disk::may_exist(&Directory::of(settings).manifest_path());
     if settings.sync_replicas == 0 || is_recovery || (was_always_synced(settings) && !has_aof()) {

@@ -10,7 +10,7 @@ use crate::actions::{group, history};
 use crate::cluster::group::has_move;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::commit;
+use crate::request::{commit, replayed};
 use crate::state::clients::FLAG_GROUP_LINK;
 use crate::state::mailbox::Message;
 use crate::state::replicas::{GroupLink, Replica};
@@ -115,7 +115,7 @@ pub(crate) fn replay_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
     }
     let mut membership = str::from_utf8(text).ok().and_then(Membership::parse);
     if membership.is_none() && text != MARK.as_bytes() {
-        return Err(ReplyError::fixed("ERR malformed membership"));
+        return Err(replayed::UNKNOWN_MEMBERSHIP);
     }
     if let Some(membership) = membership
         .as_mut()

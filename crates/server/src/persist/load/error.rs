@@ -35,6 +35,8 @@ pub(crate) enum RdbError {
     UnknownTypes(ForeignKeys),
     #[error("definitions cannot be loaded: {0}. `unknown-module-data skip` loads all else")]
     Definitions(String),
+    #[error("the membership has an unknown format, perhaps that of a newer version")]
+    Membership,
     /// FUNCTION LOAD has refused a library of the file.
     #[error("{0}")]
     Library(ReplyError),

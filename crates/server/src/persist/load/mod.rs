@@ -41,6 +41,7 @@ use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_os::thread;
 use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
+use ochre_replication::group::Membership;
 use ochre_types::limits::Limits;
 use ochre_types::module::{ModuleAux, Part};
 use ochre_types::table::Lines;
@@ -328,6 +329,9 @@ where
             },
             Piece::Item(Item::Aux { name, .. }) if name == NATIVE_FIELD => {
                 predecessor = Predecessor::None;
+            }
+            Piece::Item(Item::Aux { name, value }) if name == MEMBERSHIP_FIELD => {
+                Membership::parse(&String::from_utf8_lossy(&value)).ok_or(RdbError::Membership)?;
             }
             Piece::Item(Item::ModuleAux(aux)) => definitions.push(aux),
             Piece::Item(Item::Aux { name, value }) if name.starts_with(AUX_PREFIX.as_bytes()) => {

@@ -9,6 +9,7 @@ mod damage;
 mod disk_faults;
 mod disk_full;
 mod failing_disk;
+mod formats;
 mod full_cache;
 pub(crate) mod loading;
 mod machine;

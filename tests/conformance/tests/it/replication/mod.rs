@@ -11,7 +11,7 @@ mod parallel;
 mod primary;
 mod propagation;
 pub(crate) mod relay;
-mod replay;
+pub(crate) mod replay;
 pub(crate) mod replica;
 mod restart;
 mod roles;
