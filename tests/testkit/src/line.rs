@@ -142,8 +142,8 @@ fn quoted_word(word: &[u8]) -> String {
     text
 }
 
-/// Maximum bytes displayed per string in a reply.
-const SHOWN_BYTES_MAX: usize = 400;
+/// Maximum bytes displayed per string in a reply. Tests search such texts as INFO, so those must fit.
+const SHOWN_BYTES_MAX: usize = 16 << 10;
 
 /// A reply as one line: `OK` for a status, `"x"` for a bulk string, `(int) 1`, `(err) ERR ..`,
 /// `[a, b]`, `{k: v}`, `~[..]` for a set, `>[..]` for a push, `(nil)` for the bulk null,
