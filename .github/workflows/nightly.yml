@@ -11,7 +11,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [compatibility, redis-suite, valkey-suite, clients, simulation, faults, soundness, performance, audit, packaging]
+        stage: [compatibility, redis-suite, valkey-suite, clients, simulation, faults, soundness, platforms, performance, audit, packaging]
     runs-on: ubuntu-latest
     container:
       image: rust:1.95-bookworm
@@ -20,6 +20,9 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The step `upgrade` builds older commits.
+          fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
           node-version: 22

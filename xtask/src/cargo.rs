@@ -19,7 +19,17 @@ pub(crate) fn disable_incremental_builds() {
 
 /// A command for the cargo that runs this program, in the checkout. `words` are split at blanks.
 pub(crate) fn command(words: &str) -> Command {
-    let mut cargo = Command::new(env!("CARGO"));
+    prepared(Command::new(env!("CARGO")), words)
+}
+
+/// Like [`command`], for the nightly toolchain.
+pub(crate) fn nightly(words: &str) -> Command {
+    let mut cargo = Command::new("cargo");
+    cargo.arg("+nightly").env_remove("CARGO").env_remove("RUSTUP_TOOLCHAIN");
+    prepared(cargo, words)
+}
+
+fn prepared(mut cargo: Command, words: &str) -> Command {
     cargo.args(words.split_whitespace()).current_dir(root());
     if !IS_INCREMENTAL.load(Ordering::Relaxed) {
         cargo.env("CARGO_INCREMENTAL", "0");

@@ -5,14 +5,14 @@
 //!
 //! Every test command selects the whole workspace, so all of them share one build.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use crate::cargo::{self, count_tests};
 use crate::report::{Report, Tally};
-use crate::{install, root, succeed, tidy, upstream};
+use crate::{install, older, platforms, root, succeed, tidy, upstream};
 
 /// A group of tests with one subject. The nightly workflow runs each as a job.
 struct Stage {
@@ -70,6 +70,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             step("peers", "the step `server`, with Valkey and Redis 8 as well", peers),
             step("no-default-user", "files and links with the default user off", no_default_user),
+            step("upgrade", "from older commits and back, pod by pod; needs root", upgrade),
         ],
     },
     Stage {
@@ -135,6 +136,18 @@ const SECOND_TIER: &[Stage] = &[
             step("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
             step("sanitizer", "scripts and their fuzzers under the address sanitizer", sanitizer),
             step("interleavings", "locks and queues under shuttle", interleavings),
+        ],
+    },
+    Stage {
+        name: "platforms",
+        steps: &[
+            step("macos", "a type check of all targets", |_| platforms::check_macos()),
+            step(
+                "portable",
+                "the first tier's tests, with the fallbacks of other systems",
+                portable,
+            ),
+            step("arm", "unit tests and a part of `server`, under qemu", arm),
         ],
     },
     Stage {
@@ -346,13 +359,60 @@ fn partitions(_: &mut Tally) -> Result<()> {
 }
 
 fn pods(_: &mut Tally) -> Result<()> {
+    succeed(&mut pods_script()?)
+}
+
+fn pods_script() -> Result<Command> {
     install::pod_testers()?;
     cargo::build_server()?;
 
     // Debian's PyYAML belongs to Debian's Python.
     let mut script = Command::new("/usr/bin/python3");
     script.arg(root().join("tests/conformance/partitions/pods.py"));
-    succeed(script.arg(cargo::target_dir().join("debug")).env("PATH", install::search_path()?))
+    script.arg(cargo::target_dir().join("debug")).env("PATH", install::search_path()?);
+    Ok(script)
+}
+
+fn upgrade(tally: &mut Tally) -> Result<()> {
+    for (commit, sync_replicas) in older::COMMITS {
+        println!("from {commit}, with min-sync-replicas {sync_replicas}");
+        let programs = older::programs(commit)?;
+
+        exchange_data(&programs.join("ochre-server"), tally)?;
+        succeed(pods_script()?.args(["--sync-replicas", sync_replicas, "--older"]).arg(programs))?;
+    }
+    Ok(())
+}
+
+/// Tests files and replication between this build and another one.
+fn exchange_data(other_server: &Path, tally: &mut Tally) -> Result<()> {
+    let mut test = conformance(&["data_moves_to_another_build_and_back"])?;
+    count_tests(test.arg("--ignored").env("OCHRE_OTHER_SERVER", other_server), tally)
+}
+
+fn portable(tally: &mut Tally) -> Result<()> {
+    const SELECTION: &str = "--workspace --features ochre-os/portable";
+    lint("-p ochre-os --features portable")?;
+    cargo::run(&format!("build {SELECTION} --bins --tests --quiet"))?;
+
+    let mut tests = cargo::command(&format!("test {SELECTION} --tests --no-fail-fast --"));
+    count_tests(tests.arg(TEST_THREADS).env("OCHRE_TIER", "first"), tally)
+}
+
+/// The conformance tests for an emulated server. They measure neither its time nor its memory.
+const EMULATED: &[&str] =
+    &["types::", "keys::dump::", "persistence::formats::the_data", "peers::data_transfer::"];
+
+fn arm(tally: &mut Tally) -> Result<()> {
+    let server = platforms::arm_server()?;
+    exchange_data(&server, tally)?;
+
+    let mut tests = conformance(EMULATED)?;
+    count_tests(tests.env("OCHRE_SERVER", server).env("OCHRE_TIER", "first"), tally)?;
+
+    let mut tests =
+        platforms::cross(platforms::ARM, "test --workspace --lib --no-fail-fast --quiet");
+    count_tests(tests.env("OCHRE_TIER", "first"), tally)
 }
 
 fn instructions(_: &mut Tally) -> Result<()> {
@@ -366,14 +426,12 @@ fn instructions(_: &mut Tally) -> Result<()> {
 fn sanitizer(tally: &mut Tally) -> Result<()> {
     // Naming the target keeps the flags from applying to build scripts and macros.
     let target = format!("--target={}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut tests = Command::new("cargo");
-    tests.args(["+nightly", "test", "-p", "ochre-script", "--lib", "--quiet", &target]);
+    let mut tests = cargo::nightly(&format!("test -p ochre-script --lib --quiet {target}"));
     tests.arg("--target-dir").arg(cargo::target_dir().join("sanitizer"));
     crate::fuzz::sanitize(&mut tests, "");
     // Checked frames are several times as large.
     tests.env("RUST_MIN_STACK", (64 << 20).to_string());
-    tests.env_remove("CARGO").env_remove("RUSTUP_TOOLCHAIN");
-    count_tests(tests.current_dir(root()), tally)?;
+    count_tests(&mut tests, tally)?;
     crate::fuzz::run(&[&["60"], &crate::fuzz::LUA_TARGETS[..]].concat())
 }
 
@@ -513,14 +571,8 @@ const SAFE_PARTS: &[(&str, &[&str])] = &[("ochre-types", &["arena::", "table::"]
 /// Runs the tests of some modules under Miri.
 fn miri(parts: &[(&str, &[&str])], tally: &mut Tally) -> Result<()> {
     parts.iter().try_for_each(|(package, modules)| {
-        let mut command = Command::new("cargo");
-        command
-            .args(["+nightly", "miri", "test", "-p", package, "--quiet", "--lib", "--"])
-            .args(*modules)
-            .env_remove("CARGO")
-            .env_remove("RUSTUP_TOOLCHAIN")
-            .env("MIRIFLAGS", "-Zmiri-strict-provenance");
-        count_tests(command.current_dir(root()), tally)
+        let mut tests = cargo::nightly(&format!("miri test -p {package} --quiet --lib --"));
+        count_tests(tests.args(*modules).env("MIRIFLAGS", "-Zmiri-strict-provenance"), tally)
     })
 }
 

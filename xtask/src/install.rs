@@ -90,9 +90,7 @@ pub(crate) fn both_tiers() -> Result<()> {
         debian_peer(prefix, family, release)?;
     }
     redis_stack()?;
-    let miri = ["component", "add", "--toolchain", "nightly", "miri", "rust-src"];
-    output_of(Command::new("rustup").args(miri)).context("Miri needs a nightly toolchain")?;
-    Ok(())
+    nightly_components()
 }
 
 /// Installs what `cargo xtask dist` needs.
@@ -121,6 +119,20 @@ pub(crate) fn package_testers() -> Result<()> {
 pub(crate) fn pod_testers() -> Result<()> {
     debian_packages(&["iproute2", "python3-yaml"])?;
     conda_program("kubernetes-helm", "helm")
+}
+
+/// Installs the cross compiler and the emulator for ARM.
+pub(crate) fn arm_tools() -> Result<()> {
+    let needed =
+        [("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu"), ("qemu-aarch64", "qemu-user")];
+    debian_packages(&missing_packages(&needed))?;
+    nightly_components()
+}
+
+fn nightly_components() -> Result<()> {
+    let words = ["component", "add", "--toolchain", "nightly", "miri", "rust-src"];
+    output_of(Command::new("rustup").args(words)).context("a nightly toolchain is needed")?;
+    Ok(())
 }
 
 /// `PATH`, with the programs of the second tier first.

@@ -7,7 +7,9 @@ mod dist;
 mod fuzz;
 mod install;
 mod model;
+mod older;
 mod pages;
+mod platforms;
 mod report;
 mod syncs;
 mod tidy;
@@ -32,6 +34,7 @@ cargo xtask fix               format, and apply what clippy can fix
 cargo xtask tidy              layers, features, links, file lengths, head comments, where unsafe may live
 cargo xtask fuzz [SECONDS [TARGET..]]  libFuzzer on the targets of fuzz/, each for so long; needs a nightly compiler
 cargo xtask dist [--quick]    a release in target/dist: archive, Debian package, image, chart, book; --quick optimizes less
+cargo xtask dist --arm        the same for Linux on ARM; needs a nightly compiler on another processor
 cargo xtask codegen           write the documents that come from tables; tests check that they are up to date
 ";
 
@@ -56,8 +59,13 @@ fn main() -> ExitCode {
         ["fix"] => ci::fix(),
         ["tidy"] => tidy::run(),
         ["fuzz", ref words @ ..] => fuzz::run(words),
-        ["dist"] => dist::run(false),
-        ["dist", "--quick"] => dist::run(true),
+        ["dist", ref options @ ..]
+            if options.iter().all(|it| ["--quick", "--arm"].contains(it)) =>
+        {
+            let target =
+                if options.contains(&"--arm") { dist::Target::ARM } else { dist::Target::HOST };
+            dist::run(target, options.contains(&"--quick"))
+        }
         ["codegen"] => codegen(),
         _ => {
             eprint!("{USAGE}");

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     /// procfs answers EINVAL, as some network volumes do.
-    #[cfg(target_os = "linux")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "it needs procfs")]
     #[test]
     fn a_directory_that_cannot_be_synced_is_no_error() {
         assert!(fs::File::open("/proc").unwrap().sync_all().is_err());

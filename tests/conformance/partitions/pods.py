@@ -7,6 +7,8 @@ Names resolve without a cache. Each server has its own host, and shares it with 
 
 One client for each shard writes throughout. An event fails if an acknowledged write is lost, or if the
 deployment does not become whole by itself. The output is a table of the longest times without writes.
+
+With --older, the pods begin with the programs of an older commit. The events are then an upgrade, pod by pod, and its rollback.
 """
 
 import argparse
@@ -31,6 +33,7 @@ from runtime import PASSWORD, UNSHARE, Container, create_network, pods_of, rende
 
 MODES = ["sentinel", "cluster"]
 EVENTS = ["rolling_update", "drained_host", "lost_host", "two_kills", "all_pods", "lost_volume"]
+UPGRADE = ["upgrade", "rollback"]
 # A key of each shard, and its slot. The events strike the first shard.
 SLOTS = {"b": 3300, "c": 7365, "a": 15495}
 # Seconds between the end of a pod and the start of its successor.
@@ -263,6 +266,20 @@ class Deployment:
 
         in_parallel(roll, [self.servers, self.sentinels])
 
+    def upgrade(self):
+        self.roll_to("/programs")
+
+    def rollback(self):
+        self.roll_to("/older")
+
+    def roll_to(self, directory):
+        for pod in self.pods:
+            pod.env["PATH"] = directory
+        self.rolling_update()
+
+        for pod in self.pods:
+            assert os.path.samefile(f"/proc/{pod.process.pid}/exe", f"{pod.root}{directory}/ochre-server"), pod.name
+
     def drained_host(self):
         """The pods on the primary's host are evicted at the same time."""
         self.replace(self.host_of(self.primary()), Pod.delete)
@@ -317,7 +334,17 @@ def create_volume(root):
     os.chown(root / "data", 999, 999)
 
 
-def create_image(work, programs, valkey):
+def link_programs(directory, programs, valkey):
+    links = {"entrypoint": programs / "ochre-server", "cli": programs / "ochre-cli"}
+    for name in ("server", "sentinel"):
+        links[name] = valkey / f"valkey-{name}" if valkey else programs / "ochre-server"
+
+    directory.mkdir()
+    for name, target in links.items():
+        (directory / f"ochre-{name}").symlink_to(target)
+
+
+def create_image(work, programs, valkey, older):
     """Lays out an image like the real one. The programs are not static, so it mounts the machine's libraries."""
     image = work / "image"
     (image / "etc").mkdir(parents=True)
@@ -325,19 +352,16 @@ def create_image(work, programs, valkey):
     (image / "etc/host.conf").write_text("multi on\n")
     create_volume(image)
 
-    links = {"entrypoint": programs / "ochre-server", "cli": programs / "ochre-cli"}
-    for name in ("server", "sentinel"):
-        links[name] = valkey / f"valkey-{name}" if valkey else programs / "ochre-server"
-    (image / "programs").mkdir()
-    for name, target in links.items():
-        (image / f"programs/ochre-{name}").symlink_to(target)
+    link_programs(image / "programs", programs, valkey)
+    if older:
+        link_programs(image / "older", older, None)
 
-    mounts = ["/usr", "/bin", "/lib", "/lib64", programs] + ([valkey.parent] if valkey else [])
-    Container.mounts += [str(it) for it in mounts if os.path.exists(it)]
+    mounts = ["/usr", "/bin", "/lib", "/lib64", programs, older, valkey and valkey.parent]
+    Container.mounts += [str(it) for it in mounts if it and os.path.exists(it)]
     Container.work, Container.image = work, image
     Container.settings = {
         "Entrypoint": ["ochre-entrypoint"],
-        "Env": ["PATH=/programs", "OCHRE_PROTECTED_MODE=no"],
+        "Env": ["PATH=/older" if older else "PATH=/programs", "OCHRE_PROTECTED_MODE=no"],
         "User": "999:999",
         "WorkingDir": "/data",
     }
@@ -372,6 +396,8 @@ def parse_arguments():
     parser.add_argument("programs", metavar="BIN_DIRECTORY", type=directory, help="has ochre-server and ochre-cli")
     parser.add_argument("runs", metavar="MODE[:EVENT]", nargs="*", default=MODES, help=f"of {MODES} and {EVENTS}")
     parser.add_argument("--valkey", metavar="DIRECTORY", type=directory, help="run the Valkey there, and only report failures")
+    parser.add_argument("--older", metavar="DIRECTORY", type=directory, help="upgrade from the programs there, and roll back")
+    parser.add_argument("--sync-replicas", type=int, choices=[0, 1], default=1, help="the chart's minSyncReplicas")
     parser.add_argument("--keep-logs", action="store_true", help="keep the logs also without a failure")
     options = parser.parse_intermixed_args()
 
@@ -380,13 +406,14 @@ def parse_arguments():
         mode, _, event = name.partition(":")
         if mode not in MODES or event not in ["", *EVENTS]:
             parser.error(f"unknown mode or event: {name}")
-        plan.setdefault(mode, []).extend([event] if event else EVENTS)
+        plan.setdefault(mode, []).extend([event] if event else UPGRADE if options.older else EVENTS)
     return options, plan
 
 
 def run_all(work, options, plan):
     create_network()
-    create_image(work, options.programs, options.valkey)
+    create_image(work, options.programs, options.valkey, options.older)
+    Pod.sync_replicas = options.sync_replicas
 
     print("| mode | event | longest time without writes | of that, with a quorum | outcome |\n|---|---|---|---|---|", flush=True)
     results = [run_mode(ValkeyPod if options.valkey else Pod, mode, events) for mode, events in plan.items()]

@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{PROGRAMS, SERVER_NAMES, VERSION, write};
+use super::{PROGRAMS, SERVER_NAMES, Target, VERSION, write};
 use crate::{output_of, root};
 
 /// Fills `share` of a tree whose `bin` has the programs.
-pub(super) fn add(tree: &Path) -> Result<()> {
+pub(super) fn add(target: Target, tree: &Path) -> Result<()> {
     let share = tree.join("share");
     for program in PROGRAMS {
-        let help = output_of(Command::new(tree.join("bin").join(program)).arg("--help"))?;
+        let help = output_of(target.command(&tree.join("bin").join(program)).arg("--help"))?;
         write(&share.join(format!("man/man1/{program}.1")), &man_page(program, &help)?)?;
         let words = help.split([' ', ',', '\n', '.', ';', '[', ']']).map(str::to_owned);
         let is_option =

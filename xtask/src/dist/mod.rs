@@ -11,6 +11,7 @@ mod book;
 mod manual;
 mod packages;
 mod programs;
+mod target;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+pub(crate) use self::target::Target;
 use crate::{install, output_of, root, succeed};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -27,18 +29,18 @@ const SERVER_NAMES: [&str; 3] = ["ochre-sentinel", "ochre-check-rdb", "ochre-che
 /// The optional features that a release has.
 const FEATURES: &str = "ochre-server/object-stores,ochre-server/shapes";
 
-fn host() -> String {
-    format!("{}-unknown-linux-gnu", std::env::consts::ARCH)
-}
-
 /// Makes a release. A quick one has slower programs, and is for testing the packages.
-pub(crate) fn run(is_quick: bool) -> Result<()> {
+pub(crate) fn run(target: Target, is_quick: bool) -> Result<()> {
     install::release_tools()?;
-    let programs = programs::build_all(&root().join("target/static"), is_quick)?;
+    if target.is_cross() {
+        install::arm_tools()?;
+    }
+
+    let programs = programs::build_all(target, &root().join("target/static"), is_quick)?;
     let dist = empty("target/dist")?;
     let work = empty("target/dist-work")?;
-    let tree = packages::archive(&programs, &work, &dist)?;
-    packages::debian(&tree, &work, &dist)?;
+    let tree = packages::archive(target, &programs, &work, &dist)?;
+    packages::debian(target, &tree, &work, &dist)?;
     packages::image(&tree, &dist)?;
     let mut helm = Command::new(install::peers_bin()?.join("helm"));
     helm.args(["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
@@ -53,7 +55,7 @@ pub(crate) fn run(is_quick: bool) -> Result<()> {
 
 /// Makes a quick release, and tests its packages. It must run as root.
 pub(crate) fn check() -> Result<()> {
-    run(true)?;
+    run(Target::HOST, true)?;
     install::package_testers()?;
     let path = install::search_path()?;
     for script in ["debian.sh", "containers.py"] {

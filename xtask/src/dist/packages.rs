@@ -8,24 +8,29 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{FEATURES, PROGRAMS, SERVER_NAMES, VERSION, book, copy, host, manual, write};
+use super::{FEATURES, PROGRAMS, SERVER_NAMES, Target, VERSION, book, copy, manual, write};
 use crate::{cargo, output_of, root, succeed};
 
 /// Makes the tree and its archive, and returns the tree.
-pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathBuf> {
-    let name = format!("ochre-{VERSION}-linux-{}", std::env::consts::ARCH);
+pub(super) fn archive(
+    target: Target,
+    programs: &Path,
+    work: &Path,
+    dist: &Path,
+) -> Result<PathBuf> {
+    let name = format!("ochre-{VERSION}-linux-{}", target.0);
     let tree = work.join(&name);
     let doc = work.join(&name).join("share/doc/ochre");
     for program in PROGRAMS {
         let path = tree.join("bin").join(program);
         copy(programs.join(program), &path)?;
         // The names of functions stay, for the report of a crash.
-        succeed(Command::new("strip").arg("--strip-debug").arg(path))?;
+        succeed(target.strip().arg("--strip-debug").arg(path))?;
     }
     for name in &SERVER_NAMES {
         symlink("ochre-server", tree.join("bin").join(name))?;
     }
-    manual::add(&tree)?;
+    manual::add(target, &tree)?;
     book::copy_pages(&doc)?;
     for file in ["LICENSE-APACHE", "LICENSE-MIT"] {
         copy(file, &doc.join(file))?;
@@ -33,7 +38,7 @@ pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathB
     for file in ["ochre.conf", "sentinel.conf", "systemd", "prometheus", "grafana"] {
         copy(format!("packaging/{file}"), &doc.join("examples").join(file))?;
     }
-    write(&doc.join("THIRD-PARTY"), &notices()?)?;
+    write(&doc.join("THIRD-PARTY"), &notices(target)?)?;
     let mut tar = Command::new("tar");
     tar.args(["--owner=0", "--group=0", "--sort=name", "-czf"]);
     succeed(tar.arg(dist.join(format!("{name}.tar.gz"))).arg(&name).current_dir(work))?;
@@ -41,12 +46,12 @@ pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathB
 }
 
 /// The licence files of all linked crates. Crates with the same text share one entry.
-fn notices() -> Result<String> {
+fn notices(target: Target) -> Result<String> {
     let mut tree = cargo::command("tree --edges normal --prefix none --format {p} --locked");
     tree.args(PROGRAMS.iter().flat_map(|it| ["--package", it]));
-    let crates = output_of(tree.args(["--features", FEATURES, "--target", &host()]))?;
+    let crates = output_of(tree.args(["--features", FEATURES, "--target", &target.triple()]))?;
     let mut metadata = cargo::command("metadata --format-version 1 --all-features --locked");
-    let metadata = output_of(metadata.args(["--filter-platform", &host()]))?;
+    let metadata = output_of(metadata.args(["--filter-platform", &target.triple()]))?;
     let manifests =
         metadata.split("\"manifest_path\":\"").skip(1).filter_map(|it| it.split('"').next());
     let fonts = fs::read_to_string(root().join("crates/console/LICENSE-FONTS"))?;
@@ -67,7 +72,7 @@ fn notices() -> Result<String> {
     Ok(users.into_iter().map(entry).collect())
 }
 
-pub(super) fn debian(tree: &Path, work: &Path, dist: &Path) -> Result<()> {
+pub(super) fn debian(target: Target, tree: &Path, work: &Path, dist: &Path) -> Result<()> {
     let top = work.join("debian");
     let doc = work.join("debian/usr/share/doc/ochre");
     copy(tree, &top.join("usr"))?;
@@ -103,10 +108,9 @@ pub(super) fn debian(tree: &Path, work: &Path, dist: &Path) -> Result<()> {
     let pages = PROGRAMS.map(|program| man.join(format!("{program}.1")));
     succeed(Command::new("gzip").arg("-9n").args(pages).arg(doc.join("changelog")))?;
     let size = output_of(Command::new("du").arg("-sk").arg(&top))?;
-    let architecture = output_of(Command::new("dpkg").arg("--print-architecture"))?;
     let control = control
         .replace("@VERSION@", VERSION)
-        .replace("@ARCHITECTURE@", architecture.trim())
+        .replace("@ARCHITECTURE@", target.debian_name())
         .replace("@KILOBYTES@", size.split('\t').next().unwrap_or_default());
     write(&top.join("DEBIAN/control"), &control)?;
     succeed(Command::new("dpkg-deb").args(["--root-owner-group", "--build"]).arg(top).arg(dist))

@@ -16,8 +16,8 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{FEATURES, host};
-use crate::{root, succeed};
+use super::{FEATURES, Target};
+use crate::succeed;
 
 /// Maximum number of polls of a starting server, 100 ms apart.
 const LOOKS: u32 = 100;
@@ -36,13 +36,16 @@ const LESSONS: &[&str] = &[
 ];
 
 /// Builds all programs, and returns their directory. A quick build leaves out the profile and LTO.
-pub(super) fn build_all(dir: &Path, is_quick: bool) -> Result<PathBuf> {
+/// A build for another processor leaves out the profile.
+pub(super) fn build_all(target: Target, dir: &Path, is_quick: bool) -> Result<PathBuf> {
     let (profile, flags) = if is_quick {
         ("release", String::new())
+    } else if target.is_cross() {
+        ("dist", String::new())
     } else {
         ("dist", format!("-Cprofile-use={}", measure(dir)?.display()))
     };
-    build(dir, profile, &flags, &["ochre-server", "ochre-cli", "ochre-benchmark"])
+    build(target, dir, profile, &flags, &["ochre-server", "ochre-cli", "ochre-benchmark"])
 }
 
 /// Builds and trains an instrumented server. Returns the file of its profile.
@@ -55,7 +58,7 @@ fn measure(dir: &Path) -> Result<PathBuf> {
     // Installed by name, like the toolchain.
     succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     let flags = format!("-Cprofile-generate={}", counts.display());
-    let binary = build(dir, "dist", &flags, &["ochre-server"])?.join("ochre-server");
+    let binary = build(Target::HOST, dir, "dist", &flags, &["ochre-server"])?.join("ochre-server");
     for loops in ["1", "2"] {
         teach(&binary, &counts, loops)?;
     }
@@ -65,23 +68,30 @@ fn measure(dir: &Path) -> Result<PathBuf> {
     ensure!(!files.is_empty(), "the server left no counts");
     let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output()?.stdout;
     let sysroot = String::from_utf8(sysroot)?;
-    let tool = Path::new(sysroot.trim()).join("lib/rustlib").join(host()).join("bin/llvm-profdata");
+    let tool = Path::new(sysroot.trim())
+        .join("lib/rustlib")
+        .join(Target::HOST.triple())
+        .join("bin/llvm-profdata");
     succeed(Command::new(tool).args(["merge", "--sparse", "-o"]).arg(&merged).args(files))?;
     Ok(merged)
 }
 
-/// An explicit target keeps the flags from applying to build scripts and macros.
-fn build(dir: &Path, profile: &str, flags: &str, packages: &[&str]) -> Result<PathBuf> {
-    let mut build = Command::new("cargo");
+fn build(
+    target: Target,
+    dir: &Path,
+    profile: &str,
+    flags: &str,
+    packages: &[&str],
+) -> Result<PathBuf> {
+    let mut build = target.cargo_build();
     build
-        .args(["build", "--locked", "--profile", profile, "--features", FEATURES])
+        .args(["--locked", "--profile", profile, "--features", FEATURES])
         .args(packages.iter().flat_map(|package| ["--package", package]))
-        .args(["--target", &host(), "--target-dir"])
+        .arg("--target-dir")
         .arg(dir)
-        .current_dir(root())
         .env("RUSTFLAGS", format!("-Ctarget-feature=+crt-static {flags}"));
     succeed(&mut build)?;
-    Ok(dir.join(host()).join(profile))
+    Ok(dir.join(target.triple()).join(profile))
 }
 
 /// Runs the training workloads against the instrumented server, with `dir` for its files.
