@@ -12,10 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_os::platform;
-use ochre_simulator::plan::{Topology, is_synchronous, may_diverge, may_search};
-use ochre_simulator::planted::{
-    self, NEED_DIVERGENCE, NEED_QUERIES, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES,
-};
+use ochre_simulator::plan::{Topology, is_synchronous};
+use ochre_simulator::planted::{self, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 
@@ -77,17 +75,15 @@ impl Options {
         } else {
             PLANTED
         };
+        let may_show =
+            if self.on_kubernetes { planted::may_show_on_kubernetes } else { planted::may_show };
         let has_fault = |fault| {
             planted.iter().any(|(name, it, ..)| *name == fault && *it == Topology::of(seed))
-                && (!self.on_kubernetes || planted::may_show_on_kubernetes(fault, seed))
+                && may_show(fault, seed)
         };
-        let needs_divergence = self.planted.is_some_and(|fault| NEED_DIVERGENCE.contains(&fault));
-        let needs_queries = self.planted.is_some_and(|fault| NEED_QUERIES.contains(&fault));
         let has_electors = Topology::of(seed) >= Topology::Sentinel;
         self.planted.is_none_or(has_fault)
             && (has_electors || !self.on_kubernetes)
-            && (!needs_divergence || may_diverge(seed))
-            && (!needs_queries || may_search(seed))
             && (is_synchronous(seed) || !self.only_groups)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }

@@ -50,17 +50,6 @@ pub fn is_synchronous(seed: u64) -> bool {
     seed / 10 % 3 == 2 && Topology::of(seed) != Topology::Single
 }
 
-/// Whether a seed has a server that cannot apply some writes of its primary.
-pub fn may_diverge(seed: u64) -> bool {
-    let plan = Plan::new(seed, &mut Dice::new(seed));
-    plan.servers.iter().any(|server| server.is_misconfigured)
-}
-
-/// Whether a seed has search, if it has a cluster.
-pub fn may_search(seed: u64) -> bool {
-    seed % 40 == 26
-}
-
 /// The files that a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Persistence {
@@ -329,7 +318,7 @@ impl Plan {
 }
 
 /// Whether a seed has many replicas. Gossip then stands in for PINGs, and electors have a real choice.
-fn is_crowded(seed: u64) -> bool {
+pub(crate) fn is_crowded(seed: u64) -> bool {
     seed / 10 % 15 == 4
 }
 

@@ -2,9 +2,9 @@
 
 use crate::dice::Dice;
 use crate::faults::Fault;
-use crate::kubernetes;
-use crate::plan::Plan;
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
+use crate::plan::{Plan, is_crowded};
+use crate::{kubernetes, search};
 
 /// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
 /// search last found it. The next search begins there, and goes on if that history has changed.
@@ -90,9 +90,20 @@ pub fn may_show_on_kubernetes(fault: &str, seed: u64) -> bool {
         })
 }
 
-/// The faults that only a diverged replica can show. A search skips the seeds without one.
-pub const NEED_DIVERGENCE: &[&str] =
-    &["IgnoreFailedSelect", "AwaitDiverged", "LeaveDivergedBehind"];
+/// Like [`may_show_on_kubernetes`], for the other faults.
+pub fn may_show(fault: &str, seed: u64) -> bool {
+    let plan = Plan::new(seed, &mut Dice::new(seed));
+    let has = |fault| plan.faults.contains(&fault);
 
-/// The faults that only a query can show. A search skips the seeds without queries.
-pub const NEED_QUERIES: &[&str] = &["NoSlotCheck", "NoHold", "LocalStatistics"];
+    match fault {
+        "IgnoreFailedSelect" | "AwaitDiverged" | "LeaveDivergedBehind" => {
+            plan.servers.iter().any(|server| server.is_misconfigured)
+        }
+        "NoSlotCheck" | "NoHold" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
+        "StaleOffsets" => is_crowded(seed) && plan.faults == [Fault::Isolation],
+        "SkipLeasePings" => is_crowded(seed) && plan.shards > 1,
+        "ForgetRefusal" => plan.shards > 1 && has(Fault::Stall),
+        "WaitOutLostElection" => plan.shards > 1 && has(Fault::EmptyStart),
+        _ => true,
+    }
+}

@@ -16,7 +16,7 @@ use ochre_os::thread;
 use crate::dice::Dice;
 use crate::journals::{self, JOURNALS};
 use crate::millis;
-use crate::plan::{Plan, Topology, may_search};
+use crate::plan::{Plan, Topology};
 use crate::run::Run;
 
 const DOCUMENTS: usize = 5 * JOURNALS;
@@ -24,7 +24,7 @@ const QUERY: &str = "FT.SEARCH docs wo* WITHSCORES NOCONTENT LIMIT 0 100";
 
 /// Whether a seed has search. A third of these are synchronous.
 pub(crate) fn is_in(plan: &Plan) -> bool {
-    plan.topology == Topology::Cluster && may_search(plan.system.seed)
+    plan.topology == Topology::Cluster && plan.system.seed % 40 == 26
 }
 
 /// The replies that the clients have got.
