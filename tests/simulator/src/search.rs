@@ -13,7 +13,9 @@ use anyhow::{Result, ensure};
 use ochre_os::sync::Mutex;
 use ochre_os::thread;
 
+use crate::checks::groups::end_of_promise;
 use crate::dice::Dice;
+use crate::history::NEVER;
 use crate::journals::{self, JOURNALS};
 use crate::millis;
 use crate::plan::{Plan, Topology};
@@ -127,7 +129,8 @@ pub(crate) fn check(run: &Run, record: &Record) -> Result<()> {
         }
     }
 
-    if !is_judged(run) || survivors.len() < DOCUMENTS {
+    let has_lost_majority = end_of_promise(&run.plan, &run.world.history()) < NEVER;
+    if !is_judged(run) || has_lost_majority || survivors.len() < DOCUMENTS {
         return Ok(());
     }
     for (name, field) in &record.created {

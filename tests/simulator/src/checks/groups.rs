@@ -26,9 +26,14 @@ struct Call {
     last: EntryId,
 }
 
+/// The time at which a majority of a group has lost its data, or [`NEVER`].
+pub(crate) fn end_of_promise(plan: &Plan, history: &History) -> Duration {
+    let reset = history.group_reset.unwrap_or(NEVER);
+    reset.min(total_loss(plan, history)).min(loss_by_damage(plan, history))
+}
+
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
-    let end = history.group_reset.unwrap_or(NEVER).min(total_loss(plan, history));
-    let end = end.min(loss_by_damage(plan, history));
+    let end = end_of_promise(plan, history);
     if end < NEVER {
         verdict.losses.insert("a majority of a group has lost its data");
     } else if has_blackout(plan, history) {

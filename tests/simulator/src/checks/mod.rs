@@ -4,7 +4,7 @@ pub(crate) mod agreement;
 mod durability;
 mod elections;
 mod failovers;
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod liveness;
 mod losses;
 mod processes;
