@@ -1,7 +1,7 @@
 //! Backups in a local directory (`file:///dir`), which the first backup creates.
 //!
 //! A backup is written to `<name>.tmp`, fsynced and renamed; then the directory is fsynced. A failure
-//! removes the temporary file. One that a crash leaves is never listed, because of its suffix.
+//! removes the temporary file. One that a crash leaves is never listed, and the next backup removes it.
 //!
 //! **Stopping.** Shutdown is checked before each operation and each part. A system call that blocks
 //! is not interrupted.
@@ -64,6 +64,20 @@ struct Directory<'a> {
 }
 
 impl Directory<'_> {
+    /// Removes the unfinished backups that no process has locked.
+    fn remove_leftovers(&self) -> io::Result<()> {
+        for name in disk::list(&self.path)? {
+            let path = self.path.join(&name);
+            let final_name = name.to_str().and_then(|name| name.strip_suffix(".tmp"));
+            if final_name.and_then(crate::name::time_of).is_some()
+                && File::open(&path)?.try_lock()?
+            {
+                disk::remove(&path)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Runs one step of an operation on `path`, unless the server is shutting down.
     fn step<T>(
         &self,
@@ -100,6 +114,8 @@ impl Store for Directory<'_> {
         let path = &self.path.join(name);
         let copy = self.step("sending", path, || {
             disk::create_directory(&self.path)?;
+            // A leftover that stays only takes space, and must not prevent the backup.
+            drop(self.remove_leftovers());
             Temporary::create(&path.with_added_extension("tmp"))
         })?;
         let mut bytes = 0;

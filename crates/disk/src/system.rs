@@ -29,7 +29,13 @@ impl Disk for SystemDisk {
         {
             file.set_permissions(Permissions::from_mode(mode))?;
         }
-        Ok(Box::new(SystemFile { file, is_locked: AtomicBool::new(false) }))
+
+        let file = SystemFile { file, is_locked: AtomicBool::new(false) };
+        if let Access::Create(_) = access {
+            // On a file system without locks, no file is taken for a leftover either.
+            drop(file.try_lock());
+        }
+        Ok(Box::new(file))
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {

@@ -7,6 +7,7 @@
 //! - [`sync`]: a snapshot for a replica;
 //! - [`load`]: RDB loading;
 //! - [`keep`]: copies of all that a start cuts off or deletes;
+//! - [`leftovers`]: the temporary files of killed servers;
 //! - [`backup`]: scheduled backups;
 //! - [`received`]: files that another server sends;
 //! - [`resume`]: the replication history of the loaded data;
@@ -18,6 +19,7 @@ mod capture;
 mod copies;
 pub(crate) mod identity;
 pub(crate) mod keep;
+pub(crate) mod leftovers;
 pub(crate) mod load;
 pub(crate) mod received;
 pub(crate) mod restore;

@@ -5,17 +5,13 @@
 //! announced, and after every [`POLL_EVERY`] bytes.
 //!
 //! The file is removed unless it is finished and committed.
-//! Its writer holds a lock on it. A process that is killed leaves the file without a lock, and the
-//! next start removes it ([`remove_left`]).
 //!
 //! Failure: file system errors, or an error that states how much space must stay free.
 
 use std::io::{self, Write};
 use std::path::Path;
 
-use ochre_disk::{self as disk, File, Replacement, Space, Temporary};
-
-use crate::process::log;
+use ochre_disk::{self as disk, Replacement, Space, Temporary};
 
 /// Bytes written between checks of the free space.
 const POLL_EVERY: u64 = 16 << 20;
@@ -23,8 +19,6 @@ const POLL_EVERY: u64 = 16 << 20;
 const RESERVE_SHARE: u64 = 50;
 /// Upper bound of the reserved space, in bytes.
 const RESERVE_MAX: u64 = 1 << 30;
-/// Name prefix of the temporary files in the working directory.
-const PREFIX: &str = "temp-received-";
 
 /// Bytes to keep free: 2% of the file system, at most 1 GB.
 fn reserve(space: Space) -> u64 {
@@ -51,10 +45,8 @@ impl Received {
         bytes: Option<u64>,
         room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
-        let path = dir.join(format!("{PREFIX}{}.rdb", ochre_os::process::id()));
+        let path = dir.join(format!("temp-received-{}.rdb", ochre_os::process::id()));
         let temporary = Temporary::create(&path)?;
-        // If the file system lacks locks, a killed process's file may be left behind.
-        drop(temporary.file().try_lock());
         let mut received = Self { temporary, unchecked: 0, room };
         received.check_free_space(bytes.unwrap_or(0))?;
         Ok(received)
@@ -100,25 +92,6 @@ impl Write for Received {
     }
 }
 
-/// Removes partial files left by killed processes. Called at startup.
-pub(crate) fn remove_left(dir: &Path) -> io::Result<()> {
-    for name in disk::list(dir)? {
-        if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
-            continue;
-        }
-        // Another server that uses this directory may be writing it.
-        let path = dir.join(name);
-        if File::open(&path)?.try_lock()? {
-            disk::remove(&path)?;
-            log::notice(&format!(
-                "Removed {}, left over from an incomplete transfer",
-                path.display()
-            ));
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,22 +119,6 @@ mod tests {
         assert!((100..=120).contains(&written), "{written} MB");
         drop(endless);
         assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
-        drop(std::fs::remove_dir_all(dir));
-    }
-
-    #[test]
-    fn only_files_without_a_writer_are_removed_at_startup() {
-        let dir = scratch_dir("left");
-        let left = dir.join("temp-received-1.rdb");
-        std::fs::write(&left, "x").unwrap();
-        let mut written = Received::create(&dir, None).unwrap();
-        written.write_all(b"snapshot").unwrap();
-        remove_left(&dir).unwrap();
-        assert!(!left.exists() && written.temporary.path().exists());
-        let name = dir.join("dump.rdb");
-        written.finish().unwrap().commit(&name).unwrap();
-        assert_eq!(std::fs::read(&name).unwrap(), b"snapshot");
-        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);
         drop(std::fs::remove_dir_all(dir));
     }
 }

@@ -30,7 +30,7 @@ use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, holds};
 use crate::persist::backup::Backups;
 use crate::persist::identity::IdentityFile;
-use crate::persist::{identity, keep, load, received, restore};
+use crate::persist::{identity, keep, leftovers, load, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
@@ -326,7 +326,7 @@ impl Running {
 
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
-        if let Err(error) = received::remove_left(&settings.dir) {
+        if let Err(error) = leftovers::remove(settings) {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
         let is_recovery = recovery.from.is_some() || recovery.until.is_some();

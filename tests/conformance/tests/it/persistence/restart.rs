@@ -393,3 +393,33 @@ fn flushall_saves_before_it_answers() {
         assert!(std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len() < full);
     }
 }
+
+#[test]
+fn a_start_removes_only_the_temporary_files_of_killed_servers() {
+    let dir = TempDir::new("leftovers");
+    let mut killed = dir.server(&["--rdb-key-save-delay", "1000000"]);
+    killed.client().line("DEBUG POPULATE 1000");
+    killed.client().line("BGSAVE");
+    let unfinished = dir.join(format!("temp-{}.rdb", killed.pid()));
+    ochre_testkit::raw::wait_until("the save has begun", || unfinished.exists());
+    killed.kill();
+
+    let locked = ochre_disk::Temporary::create(&dir.join("temp-backup-7.rdb")).unwrap();
+    let files: [(&str, &[u8], bool); 6] = [
+        ("temp-received-1.rdb", b"REDIS", false),
+        ("temp-rewriteaof-bg-9999999.aof", b"REDIS", false),
+        ("sync.id.1.tmp", b"always", false),
+        (&format!("temp-{}.rdb", std::process::id()), b"REDIS", true),
+        ("temp-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
+        ("temp-mine.rdb", b"REDIS", true),
+    ];
+    for (name, content, _) in files {
+        std::fs::write(dir.join(name), content).unwrap();
+    }
+
+    let _server = dir.server(&[]);
+    assert!(!unfinished.exists() && locked.path().exists());
+    for (name, _, stays) in files {
+        assert_eq!(dir.join(name).exists(), stays, "{name}");
+    }
+}
