@@ -4,7 +4,7 @@ use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 use crate::plan::{Plan, is_crowded};
-use crate::{kubernetes, search};
+use crate::{kubernetes, search, seconds};
 
 /// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
 /// search last found it. The next search begins there, and goes on if that history has changed.
@@ -15,7 +15,7 @@ pub const PLANTED: &[Planted] = &[
     ("KeepFirstShard", Cluster, &["recovery"], 6),
     ("IgnoreFailedSelect", Replicas, &["journal"], 391),
     ("WriteWhileYielding", Sentinel, &["hold"], 4),
-    ("AlwaysAhead", Sentinel, &["hold", "protection"], 135),
+    ("AlwaysAhead", Sentinel, &["hold", "protection"], 184),
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
@@ -32,11 +32,11 @@ pub const PLANTED: &[Planted] = &[
     ("WrongReplica", Sentinel, &["choice"], 345),
     ("UnsyncedVote", Sentinel, &["majority"], 4),
     ("TrustEmptyStart", Sentinel, &["protection"], 123),
-    ("StaleOffsets", Sentinel, &["choice", "loss"], 7845),
+    ("StaleOffsets", Sentinel, &["choice", "loss"], 9044),
     ("IgnorePromoted", Sentinel, &["choice"], 583),
     ("UnsyncedVote", Cluster, &["majority"], 7),
-    ("VoteTwice", Cluster, &["vote", "majority"], 649),
-    ("CountReplicas", Cluster, &["suspicion"], 99),
+    ("VoteTwice", Cluster, &["vote", "majority"], 697),
+    ("CountReplicas", Cluster, &["suspicion"], 169),
     ("KeepEpoch", Cluster, &["recovery", "loss"], 17),
     ("WinByPlurality", Cluster, &["majority"], 6),
     ("ServeInMinority", Cluster, &["lease"], 137),
@@ -45,16 +45,16 @@ pub const PLANTED: &[Planted] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"], 137),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
-    ("SkipLeasePings", Cluster, &["suspicion"], 1698),
+    ("SkipLeasePings", Cluster, &["suspicion"], 2446),
     ("NoSlotCheck", Cluster, &["search"], 106),
-    ("NoHold", Cluster, &["search"], 306),
+    ("NoHold", Cluster, &["search"], 786),
     ("LocalStatistics", Cluster, &["search"], 106),
 ];
 
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
-    ("NoCatchUp", Sentinel, &["linearizable"], 24),
+    ("NoCatchUp", Sentinel, &["linearizable"], 55),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
     ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 5668),
@@ -93,17 +93,23 @@ pub fn may_show_on_kubernetes(fault: &str, seed: u64) -> bool {
 /// Like [`may_show_on_kubernetes`], for the other faults.
 pub fn may_show(fault: &str, seed: u64) -> bool {
     let plan = Plan::new(seed, &mut Dice::new(seed));
-    let has = |fault| plan.faults.contains(&fault);
+    let has_only = |kinds: &[Fault]| plan.faults.iter().all(|fault| kinds.contains(fault));
 
     match fault {
         "IgnoreFailedSelect" | "AwaitDiverged" | "LeaveDivergedBehind" => {
             plan.servers.iter().any(|server| server.is_misconfigured)
         }
         "NoSlotCheck" | "NoHold" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
-        "StaleOffsets" => is_crowded(seed) && plan.faults == [Fault::Isolation],
+        "StaleOffsets" => is_crowded(seed) && has_only(&[Fault::Isolation]),
         "SkipLeasePings" => is_crowded(seed) && plan.shards > 1,
-        "ForgetRefusal" => plan.shards > 1 && has(Fault::Stall),
-        "WaitOutLostElection" => plan.shards > 1 && has(Fault::EmptyStart),
+        "ForgetRefusal" => {
+            plan.shards > 1 && has_only(&[Fault::Stall]) && plan.sync_timeout < seconds(1)
+        }
+        "WaitOutLostElection" => {
+            plan.shards == 2
+                && plan.node_timeout > seconds(2)
+                && has_only(&[Fault::EmptyStart, Fault::OldFiles])
+        }
         _ => true,
     }
 }
