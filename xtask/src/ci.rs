@@ -133,7 +133,9 @@ const SECOND_TIER: &[Stage] = &[
     Stage {
         name: "soundness",
         steps: &[
-            step("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
+            step("miri", "the unsafe code and admission under Miri", |tally| {
+                miri(UNSAFE_PARTS, tally)
+            }),
             step("sanitizer", "scripts and their fuzzers under the address sanitizer", sanitizer),
             step("interleavings", "locks and queues under shuttle", interleavings),
         ],
@@ -559,10 +561,11 @@ fn interleavings(tally: &mut Tally) -> Result<()> {
     count_tests(&mut tests, tally)
 }
 
-/// Modules that hold unsafe code, by crate.
+/// Modules that hold unsafe code or a protocol of atomics, by crate.
 const UNSAFE_PARTS: &[(&str, &[&str])] = &[
     ("ochre-types", &["table::bucket::", "table::prefetch::", "popcount::"]),
     ("ochre-base", &["word_lock::", "log_buffer::"]),
+    ("ochre-keyspace", &["admission::"]),
 ];
 
 /// Safe modules that exercise the unsafe ones.

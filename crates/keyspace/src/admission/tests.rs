@@ -1,4 +1,4 @@
-//! Admission on one thread: who is refused, by what, and who is woken.
+//! Admission: who is refused, by what, and who is woken.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -148,4 +148,66 @@ fn no_command_is_admitted_after_the_shards_are_closed() {
     assert!(runner.lock_keys(&[]).is_err() && runner.lock_exclusive().is_err());
     drop(shards.lock_all());
     assert!(shards.is_closed());
+}
+
+/// Only admission orders the accesses to the counter. Under Miri, a load without that order can
+/// return an old value, as on ARM.
+#[test]
+fn exclusive_and_shared_commands_see_each_others_writes() {
+    const ROUNDS: usize = if cfg!(miri) { 40 } else { 4000 };
+    let shards = Shards::new(64);
+    let counter = AtomicUsize::new(0);
+    let keys = [Key::new(b"a")];
+
+    let try_count = |runner: &Runner<'_>, is_exclusive| -> Result<(), Refusal> {
+        runner.enter();
+        let _locked = if is_exclusive { runner.lock_exclusive() } else { runner.lock_keys(&keys) }?;
+        counter.store(counter.load(Relaxed) + 1, Relaxed);
+        Ok(())
+    };
+    let work = |is_exclusive| {
+        let runner = shards.runner();
+        let mut done = 0;
+        while done < ROUNDS {
+            done += usize::from(try_count(&runner, is_exclusive).is_ok());
+            runner.leave();
+            std::thread::yield_now();
+        }
+    };
+
+    std::thread::scope(|scope| {
+        for is_exclusive in [false, false, true, true] {
+            scope.spawn(move || work(is_exclusive));
+        }
+    });
+    assert_eq!(counter.into_inner(), 4 * ROUNDS);
+}
+
+#[test]
+fn no_command_acts_on_an_old_verdict_after_the_barrier() {
+    let shards = Shards::new(64);
+    for _ in 0..20 {
+        let [is_paused, writes] = &[0, 0].map(AtomicUsize::new);
+        let write_until_paused = || {
+            let runner = entered(&shards);
+            while is_paused.load(Relaxed) == 0 {
+                if let Ok(_locked) = runner.lock_keys(&[]) {
+                    writes.fetch_add(1, Relaxed);
+                }
+                runner.enter();
+            }
+        };
+
+        let at_barrier = std::thread::scope(|scope| {
+            scope.spawn(write_until_paused);
+            while writes.load(Relaxed) == 0 {
+                std::thread::yield_now();
+            }
+
+            is_paused.store(1, Relaxed);
+            shards.barrier();
+            writes.load(Relaxed)
+        });
+        assert_eq!(writes.load(Relaxed), at_barrier);
+    }
 }
