@@ -19,7 +19,7 @@ pub const PLANTED: &[Planted] = &[
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
-    ("WaitOutLostElection", Cluster, &["protection"], 1847),
+    ("WaitOutLostElection", Cluster, &["protection"], 17498),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
     ("VoteTwice", Sentinel, &["vote", "majority"], 793),
@@ -57,7 +57,7 @@ pub const PLANTED_IN_GROUPS: &[Planted] = &[
     ("NoCatchUp", Sentinel, &["linearizable"], 55),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 5668),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 9027),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
 
