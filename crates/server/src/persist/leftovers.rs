@@ -35,10 +35,13 @@ pub(crate) fn remove(settings: &Settings) -> io::Result<()> {
         match remove_if_left(settings, &name.to_string_lossy(), &path) {
             Ok(false) => {}
             Ok(true) => {
-                log::notice(&format!("Removed {}, which a killed process has left", path.display()))
+                log::notice(&format!(
+                    "Removed {}, which a killed process has left",
+                    path.display()
+                ));
             }
             Err(error) => {
-                log::warning(&format!("Failed to remove {}: {}", path.display(), reason(&error)))
+                log::warning(&format!("Failed to remove {}: {}", path.display(), reason(&error)));
             }
         }
     }
