@@ -121,6 +121,11 @@ pub(crate) fn pod_testers() -> Result<()> {
     conda_program("kubernetes-helm", "helm")
 }
 
+/// Installs what `cargo xtask endure` needs.
+pub(crate) fn endurance_tools() -> Result<()> {
+    debian_packages(&["openssl", "python3-matplotlib", "python3-redis"])
+}
+
 /// Installs the cross compiler and the emulator for ARM.
 pub(crate) fn arm_tools() -> Result<()> {
     let needed =

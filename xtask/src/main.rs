@@ -30,6 +30,7 @@ cargo xtask install           install the peers and the tools of both tiers
 cargo xtask upstream STEP UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
 cargo xtask simulate          whole servers under random faults, on simulated time; --help lists the options
 cargo xtask soak              long random runs, for a night
+cargo xtask endure            two hours of the packaged server with all features at once; plots target/endurance.svg
 cargo xtask fix               format, and apply what clippy can fix
 cargo xtask tidy              layers, features, links, file lengths, head comments, where unsafe may live
 cargo xtask fuzz [SECONDS [TARGET..]]  libFuzzer on the targets of fuzz/, each for so long; needs a nightly compiler
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
         ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),
         ["simulate", ref options @ ..] => ci::simulate(options),
         ["soak"] => ci::soak(),
+        ["endure"] => dist::endure(),
         ["fix"] => ci::fix(),
         ["tidy"] => tidy::run(),
         ["fuzz", ref words @ ..] => fuzz::run(words),

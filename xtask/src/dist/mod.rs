@@ -65,6 +65,16 @@ pub(crate) fn check() -> Result<()> {
     Ok(())
 }
 
+/// Makes a quick release, and runs its server for two hours with all features at once.
+pub(crate) fn endure() -> Result<()> {
+    run(Target::HOST, true)?;
+    install::endurance_tools()?;
+
+    let tree = root().join("target/dist-work").join(packages::name(Target::HOST));
+    let mut script = Command::new(root().join("tests/conformance/endurance/run.py"));
+    succeed(script.arg(tree.join("bin/ochre-server")).arg(root().join("target/endurance.svg")))
+}
+
 /// Creates a directory of the checkout anew.
 fn empty(name: &str) -> Result<PathBuf> {
     let dir = root().join(name);

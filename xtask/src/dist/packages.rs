@@ -11,6 +11,11 @@ use anyhow::{Context, Result};
 use super::{FEATURES, PROGRAMS, SERVER_NAMES, Target, VERSION, book, copy, manual, write};
 use crate::{cargo, output_of, root, succeed};
 
+/// The name of the tree, and of its archive without the extension.
+pub(super) fn name(target: Target) -> String {
+    format!("ochre-{VERSION}-linux-{}", target.0)
+}
+
 /// Makes the tree and its archive, and returns the tree.
 pub(super) fn archive(
     target: Target,
@@ -18,7 +23,7 @@ pub(super) fn archive(
     work: &Path,
     dist: &Path,
 ) -> Result<PathBuf> {
-    let name = format!("ochre-{VERSION}-linux-{}", target.0);
+    let name = name(target);
     let tree = work.join(&name);
     let doc = work.join(&name).join("share/doc/ochre");
     for program in PROGRAMS {

@@ -1,0 +1,347 @@
+#!/usr/bin/python3
+"""Runs a small production with all features at once, and checks that nothing is lost and nothing grows.
+
+Three servers form a synchronous group under three sentinels. They have TLS, ACL users, the AOF,
+volatile-adaptive at maxmemory, compression, an index and backups. Their metrics are scraped. The clients
+use redis-py, and their rate rises and falls. In each cycle one process is killed, but never the first
+server: its resources are plotted. If it is the primary, the sentinels move that role first.
+
+Needs Debian's python3-redis and python3-matplotlib.
+"""
+
+import argparse
+import itertools
+import math
+import os
+import random
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import redis
+from matplotlib import pyplot
+
+ROOT = Path(__file__).resolve().parents[3]
+CLIENTS = 4
+# Rounds of requests a second, for each client at the peak of a cycle.
+PEAK_RATE = 30
+SAMPLES_PER_CYCLE = 6
+# Each figure may exceed its earlier value by this factor, and by the amount beside its name.
+TOLERANCE = 1.1
+FIGURES = {"resident MB": 4, "threads": 4, "descriptors": 8, "disk MB": 10, "CPU µs per request": 30}
+# The errors of a failover. After them, the outcome of a write is unknown.
+OUTAGES = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)
+
+COMMON = """port 0
+bind 127.0.0.1
+tls-port {port}
+tls-cert-file {work}/server.crt
+tls-key-file {work}/server.key
+tls-ca-cert-file {work}/ca.crt
+tls-replication yes
+metrics-port {metrics_port}
+user default off
+user admin on >admin ~* &* +@all
+"""
+SERVER = """user shop on >shop ~* +@all -@admin -@dangerous
+user replica on >replica +psync +replconf +ping
+masteruser replica
+masterauth replica
+min-sync-replicas 1
+appendonly yes
+appendfsync always
+auto-aof-rewrite-min-size 16mb
+maxmemory 32mb
+maxmemory-policy volatile-adaptive
+value-compression yes
+backup-url file://{directory}/backups
+backup-schedule 100
+backup-keep-hourly 1
+backup-keep-daily 0
+backup-keep-weekly 0
+"""
+SENTINEL = """sentinel monitor shop 127.0.0.1 {primary} 2
+sentinel auth-user shop admin
+sentinel auth-pass shop admin
+sentinel sentinel-user admin
+sentinel sentinel-pass admin
+sentinel down-after-milliseconds shop 3000
+sentinel failover-timeout shop 10000
+"""
+
+
+def free_ports():
+    """Yields ports below those that the kernel gives to clients, so a killed node can have its own again."""
+    for port in itertools.count(random.randrange(8000, 10000)):
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.1", port)) != 0:
+                yield port
+
+
+def wait_until(what, holds):
+    deadline = time.monotonic() + 90
+    while time.monotonic() < deadline:
+        try:
+            if holds():
+                return
+        except (redis.RedisError, OSError):
+            pass
+        time.sleep(0.2)
+    raise TimeoutError(f"waited in vain until {what}")
+
+
+def make_certificates(work):
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30"
+    signed = "-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for name, options in [("ca", ""), ("server", signed)]:
+        line = f"{request} -keyout {name}.key -out {name}.crt -subj /CN={name} {options}"
+        subprocess.run(line.split(), cwd=work, check=True, capture_output=True)
+
+
+def login(work, user):
+    files = {"ssl_certfile": work / "server.crt", "ssl_keyfile": work / "server.key", "ssl_ca_certs": work / "ca.crt"}
+    return {"ssl": True, "username": user, "password": user, "socket_timeout": 10, **files}
+
+
+class Node:
+    """A server or a sentinel."""
+
+    ports = free_ports()
+
+    def __init__(self, work, program, settings, *options):
+        self.port, self.metrics_port = next(Node.ports), next(Node.ports)
+        self.directory = work / str(self.port)
+        self.directory.mkdir()
+        (self.directory / "ochre.conf").write_text((COMMON + settings).format(work=work, **vars(self)))
+
+        self.words = [program, "./ochre.conf", *options]
+        self.admin = redis.Redis("127.0.0.1", self.port, **login(work, "admin"))
+        self.process = None
+
+    def start(self):
+        with open(f"{self.directory}.log", "a") as log:
+            self.process = subprocess.Popen(self.words, cwd=self.directory, stdout=log, stderr=log)
+        wait_until("a node answers", self.admin.info)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def scrape(self):
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        assert b"redis_" in direct.open(f"http://127.0.0.1:{self.metrics_port}/metrics", timeout=30).read()
+
+    def files(self):
+        """Yields each file with its status. The server may remove one meanwhile."""
+        for directory, _, names in os.walk(self.directory):
+            for path in (Path(directory, name) for name in names):
+                try:
+                    yield path, path.stat()
+                except FileNotFoundError:
+                    pass
+
+    def cpu_seconds(self):
+        info = self.admin.info("cpu")
+        return info["used_cpu_sys"] + info["used_cpu_user"]
+
+    def resources(self):
+        """The first four of FIGURES."""
+        process = Path(f"/proc/{self.process.pid}")
+        resident = int((process / "statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+        disk = sum(status.st_size for _, status in self.files())
+        return [resident / 1e6, len(os.listdir(process / "task")), len(os.listdir(process / "fd")), disk / 1e6]
+
+
+class Shop:
+    """One client. It caches pages, changes and searches products, and sets one bit for each order."""
+
+    def __init__(self, number, primary, text):
+        self.number, self.primary, self.text = number, primary, text
+        self.orders = []
+        self.requests = self.outages = 0
+
+    def page(self, number):
+        start = number * 7919 % (len(self.text) - 4000)
+        return self.text[start : start + 500 + number % 3500]
+
+    def serve(self, order):
+        numbers = [int(1_000_000 ** random.random()) for _ in range(8)]
+        writes = self.primary.pipeline(transaction=False)
+        for number, cached in zip(numbers, self.primary.mget(f"page:{it}" for it in numbers)):
+            assert cached in (None, self.page(number)), f"page {number} is wrong"
+            if not cached:
+                writes.set(f"page:{number}", self.page(number), ex=random.choice([20, 3600]))
+
+        product, code = f"product:{self.number}:{order % 250}", f"c{self.number}x{order}"
+        writes.hset(product, mapping={"text": self.page(order)[:200].decode(errors="ignore"), "code": code})
+        writes.setbit(f"orders:{self.number}", order, 1)
+        self.requests += len(writes.execute()) + 2
+        self.orders.append(order)
+
+        found = self.primary.execute_command("FT.SEARCH", "products", f"@code:{{{code}}}", "NOCONTENT")
+        assert found == [1, product.encode()], f"the search for {code} gives {found}"
+
+    def run(self, cycle, is_over):
+        for order in itertools.count():
+            share = 0.55 + 0.45 * math.sin(2 * math.pi * time.monotonic() / cycle)
+            if is_over.wait(1 / (PEAK_RATE * share)):
+                return
+
+            try:
+                self.serve(order)
+            except redis.RedisError as error:
+                if not isinstance(error, OUTAGES) and "NOSYNCREPLICAS" not in str(error):
+                    raise
+                self.outages += 1
+                self.primary.connection_pool.disconnect()
+
+    def lost(self):
+        bits = self.primary.get(f"orders:{self.number}").ljust(self.orders[-1] // 8 + 1, b"\0")
+        return sum(not bits[order // 8] & 0x80 >> order % 8 for order in self.orders)
+
+
+class Production:
+    def __init__(self, work, program):
+        make_certificates(work)
+        self.survivor = Node(work, program, SERVER)
+        port = self.survivor.port
+        self.servers = [self.survivor] + [Node(work, program, f"{SERVER}replicaof 127.0.0.1 {port}\n") for _ in range(2)]
+        self.sentinels = [Node(work, program, SENTINEL.format(primary=port), "--sentinel") for _ in range(3)]
+        self.nodes = self.servers + self.sentinels
+
+        addresses = [("127.0.0.1", it.port) for it in self.sentinels]
+        self.finder = redis.Sentinel(addresses, sentinel_kwargs=login(work, "admin"), **login(work, "shop"))
+        text = b"".join(path.read_bytes() for path in sorted(ROOT.glob("crates/**/*.rs")))
+        self.shops = [Shop(number, self.finder.master_for("shop"), text) for number in range(CLIENTS)]
+
+        # One row of FIGURES for each sample.
+        self.samples = []
+
+    def primary(self):
+        _, port = self.finder.discover_master("shop")
+        return next(it for it in self.servers if it.port == port)
+
+    def is_whole(self):
+        members = [it for it in self.primary().admin.info("replication").values() if isinstance(it, dict)]
+        views = [it.admin.sentinel_master("shop") for it in self.sentinels]
+        are_known = all((it["num-slaves"], it["num-other-sentinels"], it["flags"]) == (2, 2, "master") for it in views)
+        return are_known and sum(it.get("state") == "up" for it in members) == 3
+
+    def start(self):
+        for node in self.nodes:
+            node.start()
+        wait_until("the group is whole", self.is_whole)
+        self.survivor.admin.execute_command(*"FT.CREATE products PREFIX 1 product: SCHEMA text TEXT code TAG".split())
+
+    def strike(self, number):
+        """Kills the primary in every second cycle, and any other node in the rest."""
+        if number % 2 == 0 and self.primary() is self.survivor:
+            wait_until("a failover begins", lambda: self.sentinels[0].admin.execute_command("SENTINEL FAILOVER shop"))
+            wait_until("the role has moved", lambda: self.primary() is not self.survivor and self.is_whole())
+
+        victim = self.primary() if number % 2 == 0 else random.choice(self.nodes[1:])
+        victim.kill()
+        time.sleep(random.uniform(0, 10))
+
+        victim.start()
+        wait_until("the group is whole again", self.is_whole)
+
+    def totals(self):
+        return sum(it.cpu_seconds() for it in self.servers), sum(it.requests for it in self.shops)
+
+    def sample(self, seconds):
+        """CPU time is summed over the servers, because their roles change."""
+        before = self.totals()
+        time.sleep(seconds)
+        cpu, requests = (now - then for now, then in zip(self.totals(), before))
+        assert requests > 0, "no request has succeeded"
+
+        for node in self.nodes:
+            node.scrape()
+        self.samples.append([*self.survivor.resources(), 1e6 * cpu / requests])
+
+    def run(self, cycles, cycle):
+        is_over = threading.Event()
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(shop.run, cycle, is_over) for shop in self.shops]
+            try:
+                for number in itertools.takewhile(lambda _: not any(it.done() for it in clients), range(cycles)):
+                    self.strike(number)
+                    for _ in range(SAMPLES_PER_CYCLE):
+                        self.sample(cycle / SAMPLES_PER_CYCLE)
+                    print(", ".join(f"{value:.0f} {name}" for name, value in zip(FIGURES, self.samples[-1])), flush=True)
+            finally:
+                is_over.set()
+                for client in clients:
+                    client.result()
+
+    def failures(self):
+        if lost := sum(it.lost() for it in self.shops):
+            yield f"{lost} acknowledged writes are lost"
+
+        # The cache fills in the first third.
+        third = len(self.samples) // 3
+        for (name, slack), values in zip(FIGURES.items(), zip(*self.samples)):
+            earlier, later = statistics.median(values[third:-third]), statistics.median(values[-third:])
+            if later > TOLERANCE * earlier + slack:
+                yield f"{name}: {earlier:.0f} has grown to {later:.0f}"
+
+        for path, status in (it for node in self.nodes for it in node.files()):
+            if ("temp" in path.name or "tmp" in path.name) and status.st_mtime < time.time() - 30:
+                yield f"{path} is left over"
+
+        infos = [it.admin.info() | it.admin.info("cache") for it in self.servers]
+        for field in ["evicted_keys", "expired_keys", "compressed_values", "aof_rewrites"]:
+            if not any(it[field] for it in infos):
+                yield f"the run proves too little: {field} is 0"
+        if not any(path.parent.name == "backups" for node in self.servers for path, _ in node.files()):
+            yield "there is no backup"
+
+    def plot(self, path, minutes):
+        _, rows = pyplot.subplots(len(FIGURES), sharex=True, figsize=(8, 9), layout="tight")
+        for row, name, values in zip(rows, FIGURES, zip(*self.samples)):
+            row.plot([minutes * (at + 1) / len(values) for at in range(len(values))], values)
+            row.set(ylabel=name, ylim=(0, 1.1 * max(values)))
+
+        rows[-1].set(xlabel="minutes")
+        pyplot.savefig(path)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("server", type=Path, help="the program ochre-server")
+    parser.add_argument("plot", type=Path, help="the picture to write, such as endurance.svg")
+    parser.add_argument("--minutes", type=float, default=120, help="the length of the run, without the outages")
+    parser.add_argument("--cycle", type=float, default=180, help="seconds between two kills")
+    options = parser.parse_args()
+
+    work = Path(tempfile.mkdtemp(prefix="ochre-endurance-"))
+    print(f"The logs are in {work} until the run has passed.", flush=True)
+    production = Production(work, options.server.resolve())
+    cycles = math.ceil(60 * options.minutes / options.cycle)
+    try:
+        production.start()
+        production.run(cycles, options.cycle)
+        production.plot(options.plot, options.minutes)
+        failures = list(production.failures())
+    finally:
+        for node in production.nodes:
+            node.kill()
+
+    shops = production.shops
+    print(f"{cycles} kills, {sum(it.requests for it in shops)} requests, {sum(it.outages for it in shops)} failed attempts")
+    if failures:
+        sys.exit("\n".join(failures))
+    shutil.rmtree(work)
+
+
+main()
