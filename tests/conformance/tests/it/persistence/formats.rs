@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use ochre_base::hash::key_of;
 use ochre_testkit::generator::dataset::Dataset;
+use ochre_testkit::generator::{Command, Connection};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Program, Server, TempDir, sample};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, sample};
 
 use super::loading::try_start;
 use crate::replication::replay::copy;
@@ -30,8 +31,27 @@ fn fill(server: &Server) {
     }
 }
 
+/// A connection whose FT.INFO lacks the fields that older builds do not have.
+struct Common(Client);
+
+impl Connection for Common {
+    fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
+        let mut replies = self.0.pipeline(commands);
+        replies.iter_mut().for_each(remove_newer_fields);
+        replies
+    }
+}
+
+fn remove_newer_fields(reply: &mut Value) {
+    let Value::Array(items) = reply else { return };
+    if let Some(at) = items.iter().position(|it| it.bytes() == Some(b"indexes_all")) {
+        items.drain(at..at + 2);
+    }
+    items.iter_mut().for_each(remove_newer_fields);
+}
+
 fn assert_same(original: &Server, copy: &Server) {
-    let [original, copy] = [original, copy].map(|it| Dataset::read(&mut it.client()));
+    let [original, copy] = [original, copy].map(|it| Dataset::read(&mut Common(it.client())));
     assert_eq!(original.differences(&copy).join("\n"), "");
 }
 
