@@ -7,14 +7,14 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ochre_base::trace::Trace;
 use ochre_os::thread;
 
 use crate::client::field;
 use crate::dice::Dice;
 use crate::heavy_load::BURST_BYTES;
-use crate::history::is;
+use crate::history::{NEVER, is};
 use crate::kubernetes::{BANDWIDTH_MIN, Kubernetes};
 use crate::operator::{self, groups};
 use crate::plan::Topology;
@@ -69,6 +69,7 @@ fn members(info: &str) -> Vec<&str> {
 /// Chooses the nodes outside the core; `None` if no core exists.
 fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
     let plan = &run.plan;
+    let began = run.world.now();
     let mut outside = Vec::from_iter(dice.any(&Vec::from_iter(plan.sentinels.clone())));
 
     // The primaries of a cluster are its electors. Only one of three may fail.
@@ -101,8 +102,12 @@ fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
         }
     }
 
-    // A move waits for its partner, which a new group cannot replace.
     let history = run.world.history();
+    let has_changed =
+        history.lives.iter().any(|it| it.emits(is!(Trace::Leading { .. }), began..NEVER));
+    ensure!(!has_changed, "a membership has changed while the core was chosen");
+
+    // A move waits for its partner, which a new group cannot replace.
     let created = history.lives.iter().flat_map(|life| life.events(is!(Trace::GroupCreated)));
     Ok((created.count() == plan.shards).then_some(outside))
 }
