@@ -256,28 +256,31 @@ class Deployment:
             pod.start()
         return time.monotonic()
 
+    def roll(self, pods):
+        for pod in reversed(pods):
+            self.replace([pod], Pod.delete)
+            pod.await_ready()
+
     def rolling_update(self):
         """Both StatefulSets roll at the same time, as after a change of the image."""
-
-        def roll(pods):
-            for pod in reversed(pods):
-                self.replace([pod], Pod.delete)
-                pod.await_ready()
-
-        in_parallel(roll, [self.servers, self.sentinels])
+        in_parallel(self.roll, [self.servers, self.sentinels])
 
     def upgrade(self):
-        self.roll_to("/programs")
+        """The sentinels go first. Those of bcdb261f list a replica twice if it returns at a new address."""
+        self.roll_to("/programs", self.sentinels)
+        self.roll_to("/programs", self.servers)
 
     def rollback(self):
-        self.roll_to("/older")
+        self.roll_to("/older", self.servers)
+        self.roll_to("/older", self.sentinels)
 
-    def roll_to(self, directory):
-        for pod in self.pods:
+    def roll_to(self, directory, pods):
+        for pod in pods:
             pod.env["PATH"] = directory
-        self.rolling_update()
+        self.roll(pods)
+        self.await_whole()
 
-        for pod in self.pods:
+        for pod in pods:
             assert os.path.samefile(f"/proc/{pod.process.pid}/exe", f"{pod.root}{directory}/ochre-server"), pod.name
 
     def drained_host(self):
