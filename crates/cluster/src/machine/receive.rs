@@ -191,7 +191,13 @@ impl Machine {
     /// Applies the sender's extensions. Missing ones are cleared, because senders omit empty
     /// values.
     fn take_extensions(&mut self, sender: Key, extensions: &Extensions) {
-        let is_valkey = self.nodes[sender].capabilities & flags::LIGHT_PUBLISH != 0;
+        // A restarted node sends no extensions until it knows that this node reads them.
+        let capabilities = self.nodes[sender].capabilities;
+        if capabilities & flags::EXTENSIONS != 0 && *extensions == Extensions::default() {
+            return;
+        }
+
+        let is_valkey = capabilities & flags::LIGHT_PUBLISH != 0;
         let mut facts = self.nodes[sender].facts.clone();
         facts.hostname.clone_from(&extensions.hostname);
         facts.nodename.clone_from(&extensions.nodename);

@@ -279,6 +279,30 @@ fn lost_nodes_are_found_by_their_host_names() {
 }
 
 #[test]
+fn the_first_ping_after_a_restart_clears_no_host_name() {
+    let announce = |net: &mut Net, name: &str| {
+        let mut config = config();
+        config.announced.hostname = name.into();
+        net.handle(0, Input::Config(Box::new(config)));
+    };
+    let name = |net: &Net| net.view(1).node(&net.id(0)).unwrap().hostname.clone();
+    let mut net = Net::cluster(1);
+    announce(&mut net, "h0");
+    net.pass(3000);
+
+    net.kill(0);
+    net.start(0);
+    announce(&mut net, "h0");
+    net.handle(0, Input::Tick);
+    net.deliver();
+    assert_eq!(name(&net), "h0");
+
+    announce(&mut net, "");
+    net.pass(3000);
+    assert_eq!(name(&net), "");
+}
+
+#[test]
 fn lost_nodes_are_found_at_a_seed_address() {
     for seed in ["10.0.1.3", "h2"] {
         let mut net = moved_cluster(|net, at| {
