@@ -387,7 +387,10 @@ fn a_primary_may_forget_the_replica_of_a_running_manual_failover() {
 fn a_replica_announces_at_once_that_it_has_dropped_its_data() {
     let mut net = Net::cluster(1);
     net.pass(5000);
-    let offset = |net: &Net| net.view(1).node(&net.id(3)).unwrap().offset;
+    let offset = |net: &Net| {
+        let nodes = &net.hosts[1].machine.nodes;
+        nodes[nodes.find(&net.id(3)).unwrap()].facts.offset
+    };
     assert!(offset(&net) > 0);
 
     net.hosts[3].facts.offset = 0;
