@@ -82,7 +82,10 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
 fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
     let settings = &engine.settings();
     let announced = &settings.replica.announce_ip;
-    let host = if announced.is_empty() { local_ip } else { announced };
+
+    // No node could read a membership with a host such as "10.0.0.1 10.0.0.2".
+    let is_usable = !announced.is_empty() && Address::parse(&format!("{announced}:0")).is_some();
+    let host = if is_usable { announced } else { local_ip };
     Address { host: host.to_owned(), port: services.announced_port(settings) }
 }
 
