@@ -26,10 +26,12 @@ pub(crate) struct Syslog {
     facility: i32,
 }
 
+const SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };
+
 impl Syslog {
     /// Creates the sending socket, or returns `None` on failure.
     pub(crate) fn open(ident: &str, facility: i32) -> Option<Self> {
-        Self::at(Path::new("/dev/log"), ident, facility)
+        Self::at(Path::new(SOCKET), ident, facility)
     }
 
     fn at(path: &Path, ident: &str, facility: i32) -> Option<Self> {
