@@ -54,6 +54,9 @@ pub trait Handle: Debug + Send + Sync {
     fn metadata(&self) -> io::Result<Metadata>;
     /// Locks the file until the handle is dropped. Returns false if another handle has the lock.
     fn try_lock(&self) -> io::Result<bool>;
+
+    /// Releases the lock, if this handle has it.
+    fn unlock(&self) {}
 }
 
 /// The purpose for which a file is opened.
@@ -66,7 +69,7 @@ pub enum Access {
     /// Write at the end of a file, which is created if it is missing.
     Append,
     /// Write a file that must not exist yet. It gets these permission bits, or those of the umask.
-    /// It is locked while it is open, which tells it from the leftover of a killed process.
+    /// It is locked, which tells it from the leftover of a killed process.
     Create(Option<u32>),
 }
 

@@ -100,6 +100,10 @@ impl File {
     pub fn try_lock(&self) -> io::Result<bool> {
         self.handle.try_lock()
     }
+
+    pub(crate) fn unlock(&self) {
+        self.handle.unlock();
+    }
 }
 
 impl Read for File {

@@ -54,6 +54,8 @@ impl Temporary {
     /// Ends the writing, and makes the content durable.
     pub fn finish(self) -> io::Result<Replacement> {
         self.file.sync()?;
+        // On SMB, the lock would keep out those who read the file by its name.
+        self.file.unlock();
         Ok(Replacement(self))
     }
 

@@ -139,15 +139,19 @@ impl Handle for SystemFile {
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
+
+    fn unlock(&self) {
+        if self.is_locked.swap(false, Ordering::Relaxed) {
+            // If this fails, the lock ends with the last descriptor.
+            drop(self.file.unlock());
+        }
+    }
 }
 
 impl Drop for SystemFile {
     fn drop(&mut self) {
-        if *self.is_locked.get_mut() {
-            // A child process shares the descriptor until it calls exec, which would keep the lock.
-            // If this fails, the lock ends with the last descriptor.
-            drop(self.file.unlock());
-        }
+        // A child process shares the descriptor until it calls exec, which would keep the lock.
+        self.unlock();
     }
 }
 

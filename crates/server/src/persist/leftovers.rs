@@ -1,9 +1,10 @@
 //! Removes the temporary files that killed servers have left in `dir`.
 //!
-//! Several servers may share that directory. Ochre locks each file that it writes. Redis and Valkey
-//! do not, so a file with one of their names also stays while the process in its name exists.
+//! Several servers may share that directory. So a file stays while the process in its name exists, or
+//! while it is locked. Ochre locks a file that it writes, which also shows in other containers.
 //!
-//! Without the AOF, a complete snapshot that was not renamed may be the newest copy of the data. It stays.
+//! Without an AOF, a complete snapshot that was not renamed may be the newest copy of the data. It
+//! stays, and so does a file that the settings name.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
@@ -13,15 +14,15 @@ use ochre_disk::{self as disk, File};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
+use super::aof::directory::Directory;
 use crate::process::{log, reason};
 
 /// The parts of a temporary name before and after its writer's process ID.
 type Pattern = (&'static str, &'static str);
 
-const SNAPSHOT: Pattern = ("temp-", ".rdb");
-const SHARED_WITH_REDIS: [Pattern; 2] = [SNAPSHOT, ("temp-rewriteaof-bg-", ".aof")];
-const OWN: [Pattern; 5] = [
-    ("temp-backup-", ".rdb"),
+const SNAPSHOTS: [Pattern; 2] = [("temp-", ".rdb"), ("temp-backup-", ".rdb")];
+const OTHERS: [Pattern; 5] = [
+    ("temp-rewriteaof-bg-", ".aof"),
     ("temp-received-", ".rdb"),
     ("temp-sync-", ".rdb"),
     ("nodes.conf.", ".tmp"),
@@ -49,10 +50,11 @@ pub(crate) fn remove(settings: &Settings) -> io::Result<()> {
 }
 
 fn remove_if_left(settings: &Settings, name: &str, path: &Path) -> io::Result<bool> {
-    let is_own = OWN.iter().any(|pattern| writer(name, pattern).is_some());
-    let is_orphan =
-        SHARED_WITH_REDIS.iter().filter_map(|pattern| writer(name, pattern)).any(has_ended);
-    if !(is_own || is_orphan) || settings.dbfilename.ends_with(name) {
+    let is_orphan = |pattern| writer(name, pattern).is_some_and(has_ended);
+    let is_snapshot = SNAPSHOTS.iter().any(is_orphan);
+    let is_named =
+        settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name);
+    if is_named || !(is_snapshot || OTHERS.iter().any(is_orphan)) {
         return Ok(false);
     }
 
@@ -60,7 +62,10 @@ fn remove_if_left(settings: &Settings, name: &str, path: &Path) -> io::Result<bo
     if !file.try_lock()? {
         return Ok(false);
     }
-    if !settings.append_only && writer(name, &SNAPSHOT).is_some() && may_be_complete(&mut file)? {
+
+    let has_aof =
+        || settings.append_only && disk::metadata(&Directory::of(settings).manifest_path()).is_ok();
+    if is_snapshot && !has_aof() && may_be_complete(&mut file)? {
         log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
         return Ok(false);
     }

@@ -326,7 +326,9 @@ impl Running {
 
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
-        if let Err(error) = leftovers::remove(settings) {
+        if recovery.from.is_none()
+            && let Err(error) = leftovers::remove(settings)
+        {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
         let is_recovery = recovery.from.is_some() || recovery.until.is_some();

@@ -404,13 +404,14 @@ fn a_start_removes_only_the_temporary_files_of_killed_servers() {
     ochre_testkit::raw::wait_until("the save has begun", || unfinished.exists());
     killed.kill();
 
-    let locked = ochre_disk::Temporary::create(&dir.join("temp-backup-7.rdb")).unwrap();
-    let files: [(&str, &[u8], bool); 6] = [
-        ("temp-received-1.rdb", b"REDIS", false),
+    let locked = ochre_disk::Temporary::create(&dir.join("temp-backup-9999998.rdb")).unwrap();
+    let files: [(&str, &[u8], bool); 7] = [
+        ("temp-received-9999999.rdb", b"REDIS", false),
         ("temp-rewriteaof-bg-9999999.aof", b"REDIS", false),
-        ("sync.id.1.tmp", b"always", false),
+        ("sync.id.9999999.tmp", b"always", false),
         (&format!("temp-{}.rdb", std::process::id()), b"REDIS", true),
         ("temp-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
+        ("temp-backup-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
         ("temp-mine.rdb", b"REDIS", true),
     ];
     for (name, content, _) in files {
