@@ -19,7 +19,7 @@ pub const PLANTED: &[Planted] = &[
     ("NoCopyAfterRestart", Replicas, &["copy"], 312),
     ("HandOverAsClient", Cluster, &["hand-over"], 947),
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
-    ("WaitOutLostElection", Cluster, &["protection"], 17498),
+    ("WaitOutLostElection", Cluster, &["protection"], 18396),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
     ("VoteTwice", Sentinel, &["vote", "majority"], 793),
