@@ -55,6 +55,11 @@ impl Connection for Twins {
             let shown = |replies: &[Value]| Vec::from_iter(replies.iter().map(line::show));
             assert!(ours == theirs, "{text}\n{:?}\n{:?}", shown(&ours), shown(&theirs));
         }
+
+        // The fixture of the next key may write this one. Both servers must find it expired.
+        if !self.compares && text.contains("pexpire ") {
+            time::sleep(SHORT_TTL);
+        }
         ours
     }
 }
