@@ -279,8 +279,9 @@ mod tests {
         assert!(dir.0.join("deep/er/foreign.rdb").exists());
         assert!(destination.read_itself().unwrap().is_none());
 
-        destination.send(&dir.0.join("deep/er/foreign.rdb"), &names[1]).unwrap();
+        destination.send(&dir.0.join("deep/er/foreign.rdb"), &names[2]).unwrap();
         assert!(!dir.0.join(format!("deep/er/{}.tmp", names[0])).exists());
+
         let itself = Destination::open(&destination.url_of(&names[1]), &GO_ON).unwrap();
         assert_eq!(itself.read_itself().unwrap().unwrap().size(), 2 * PART_BYTES);
     }

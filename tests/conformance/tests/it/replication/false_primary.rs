@@ -103,7 +103,7 @@ fn a_partly_received_snapshot_is_removed_at_the_next_start() {
     assert_eq!(received(&dir), 1);
     let server = dir.server(&[]);
     assert_eq!(received(&dir), 0);
-    assert!(server.log().contains("from an incomplete transfer"), "{}", server.log());
+    assert!(server.log().contains("which a killed process has left"), "{}", server.log());
 }
 
 #[test]
