@@ -158,8 +158,12 @@ impl<'s> Replica<'s> {
         while before + BURST / 2 < self.sent && offset(&mut self.client) == before {}
     }
 
+    fn was_parallel(&mut self) -> bool {
+        self.client.info("stats", "parallel_apply_commands") != "0"
+    }
+
     fn assert_parallel(&mut self) {
-        assert_ne!(self.client.info("stats", "parallel_apply_commands"), "0");
+        assert!(self.was_parallel());
     }
 }
 
@@ -186,7 +190,14 @@ fn assert_ring_is_whole(client: &mut Client) {
     assert!(numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{numbers:?}");
 }
 
+/// The sizes of a replica's reads decide whether it applies in parallel. Every run must show prefixes,
+/// and one must have been parallel.
 fn assert_readers_see_prefixes(stream: &[u8], options: &[&str]) {
+    assert!((0..5).any(|_| check_readers(stream, options)), "no run was parallel");
+}
+
+/// Returns whether the replica has applied in parallel.
+fn check_readers(stream: &[u8], options: &[&str]) -> bool {
     let mut replica = Replica::start(stream, options);
     let chained = ochre(&SMALL_WINDOWS);
     follow(&mut chained.client(), &replica.server);
@@ -205,7 +216,6 @@ fn assert_readers_see_prefixes(stream: &[u8], options: &[&str]) {
         looks.push(look_at_file(&replica.server, "dump.rdb"));
     }
     replica.apply_up_to(stream.len());
-    replica.assert_parallel();
     looks.push(look(&replica.server));
 
     let mut reference = assert_prefixes(stream, looks);
@@ -213,6 +223,8 @@ fn assert_readers_see_prefixes(stream: &[u8], options: &[&str]) {
     assert_eq!(replica.client.line(query), reference.client.line(query));
     let data = Dataset::read(&mut reference.client);
     assert_eq!(Dataset::read(&mut replica.client).differences(&data), [""; 0]);
+
+    replica.was_parallel()
 }
 
 #[test]
