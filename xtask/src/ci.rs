@@ -565,7 +565,7 @@ fn interleavings(tally: &mut Tally) -> Result<()> {
 const UNSAFE_PARTS: &[(&str, &[&str])] = &[
     ("ochre-types", &["table::bucket::", "table::prefetch::", "popcount::"]),
     ("ochre-base", &["word_lock::", "log_buffer::"]),
-    ("ochre-keyspace", &["admission::"]),
+    ("ochre-keyspace", &["see_each_others_writes", "after_the_barrier"]),
 ];
 
 /// Safe modules that exercise the unsafe ones.
