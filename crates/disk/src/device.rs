@@ -69,7 +69,7 @@ pub enum Access {
     /// Write at the end of a file, which is created if it is missing.
     Append,
     /// Write a file that must not exist yet. It gets these permission bits, or those of the umask.
-    /// It is locked, which tells it from the leftover of a killed process.
+    /// The new file is locked, so that no server takes it for the leftover of a killed process.
     Create(Option<u32>),
 }
 
