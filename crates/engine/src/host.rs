@@ -249,8 +249,8 @@ pub struct Facts {
     pub listeners: Vec<String>,
     /// The supervision mode.
     pub supervised: String,
-    /// Memory of the machine in bytes.
-    pub system_memory: usize,
+    /// Memory of the machine in bytes, if the system tells it.
+    pub system_memory: Option<usize>,
     /// Maximum memory that the machine, the control group and the resource limits allow, in bytes.
     pub memory_max: Option<usize>,
     /// The limit of the process's virtual memory in bytes, if there is one.
@@ -268,8 +268,8 @@ pub struct Facts {
 /// The memory of the process, as the kernel and the allocator report it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MemoryFacts {
-    /// Resident memory in bytes.
-    pub resident: usize,
+    /// Resident memory in bytes, if the system tells it.
+    pub resident: Option<usize>,
     /// Bytes in live allocations.
     pub allocated: usize,
     /// Bytes in the allocator's active pages.

@@ -152,7 +152,7 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let used = ochre_base::memory::used();
     let maxmemory = cx.runtime().maxmemory;
     let mut findings = Vec::new();
-    if facts.resident > used + used / 2 && facts.resident > 64 << 20 {
+    if facts.resident.is_some_and(|resident| resident > used + used / 2 && resident > 64 << 20) {
         findings.push(
             "The process holds half as much again as it uses: memory freed lately goes back to the \
              system within seconds; MEMORY PURGE does it now.",
@@ -212,23 +212,26 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         ("keys.bytes-per-key", net / keys.max(1)),
         ("dataset.bytes", dataset),
     ];
-    let doubles = [
+    let mut doubles = vec![
         ("dataset.percentage", 100.0 * ratio(dataset, net)),
         ("peak.percentage", 100.0 * ratio(used, peak)),
         ("allocator-fragmentation.ratio", ratio(facts.active, facts.allocated)),
         ("allocator-rss.ratio", ratio(facts.allocator_resident, facts.active)),
-        ("rss-overhead.ratio", ratio(facts.resident, facts.allocator_resident)),
-        ("fragmentation", ratio(facts.resident, used)),
     ];
-    let tail = [
+    let mut tail = vec![
         ("allocator.allocated", facts.allocated as i64),
         ("allocator.active", facts.active as i64),
         ("allocator.resident", facts.allocator_resident as i64),
         ("allocator-fragmentation.bytes", facts.active as i64 - facts.allocated as i64),
         ("allocator-rss.bytes", facts.allocator_resident as i64 - facts.active as i64),
-        ("rss-overhead.bytes", facts.resident as i64 - facts.allocator_resident as i64),
-        ("fragmentation.bytes", facts.resident as i64 - used as i64),
     ];
+
+    if let Some(resident) = facts.resident {
+        doubles.push(("rss-overhead.ratio", ratio(resident, facts.allocator_resident)));
+        doubles.push(("fragmentation", ratio(resident, used)));
+        tail.push(("rss-overhead.bytes", resident as i64 - facts.allocator_resident as i64));
+        tail.push(("fragmentation.bytes", resident as i64 - used as i64));
+    }
 
     let mut reply = cx.reply();
     reply.map(integers.len() + shown.len() + after.len() + doubles.len() + tail.len());

@@ -145,11 +145,12 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
     let scripts = server.engine.scripts.facts();
     let script_bytes = scripts.script_bytes + scripts.library_bytes;
 
+    fields!(out, USED_MEMORY: used, USED_MEMORY_HUMAN: human(used));
+    if let Some(resident) = process.resident {
+        fields!(out, USED_MEMORY_RSS: resident, USED_MEMORY_RSS_HUMAN: human(resident));
+    }
+
     fields!(out,
-        USED_MEMORY: used,
-        USED_MEMORY_HUMAN: human(used),
-        USED_MEMORY_RSS: process.resident,
-        USED_MEMORY_RSS_HUMAN: human(process.resident),
         USED_MEMORY_PEAK: peak,
         USED_MEMORY_PEAK_HUMAN: human(peak),
         USED_MEMORY_PEAK_PERC: format!("{:.2}%", 100.0 * ratio(used, peak)),
@@ -161,8 +162,12 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
         ALLOCATOR_ACTIVE: process.active,
         ALLOCATOR_RESIDENT: process.allocator_resident,
         ALLOCATOR_MUZZY: 0,
-        TOTAL_SYSTEM_MEMORY: facts.system_memory,
-        TOTAL_SYSTEM_MEMORY_HUMAN: human(facts.system_memory),
+    );
+    if let Some(total) = facts.system_memory {
+        fields!(out, TOTAL_SYSTEM_MEMORY: total, TOTAL_SYSTEM_MEMORY_HUMAN: human(total));
+    }
+
+    fields!(out,
         USED_MEMORY_LUA: scripts.interpreter_bytes,
         USED_MEMORY_VM_EVAL: scripts.interpreter_bytes,
         USED_MEMORY_LUA_HUMAN: human(scripts.interpreter_bytes),
@@ -183,10 +188,17 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
         ALLOCATOR_FRAG_BYTES: process.active.saturating_sub(process.allocated),
         ALLOCATOR_RSS_RATIO: Value::Real(ratio(process.allocator_resident, process.active), 2),
         ALLOCATOR_RSS_BYTES: process.allocator_resident as i64 - process.active as i64,
-        RSS_OVERHEAD_RATIO: Value::Real(ratio(process.resident, process.allocator_resident), 2),
-        RSS_OVERHEAD_BYTES: process.resident as i64 - process.allocator_resident as i64,
-        MEM_FRAGMENTATION_RATIO: Value::Real(ratio(process.resident, used), 2),
-        MEM_FRAGMENTATION_BYTES: process.resident as i64 - used as i64,
+    );
+    if let Some(resident) = process.resident {
+        fields!(out,
+            RSS_OVERHEAD_RATIO: Value::Real(ratio(resident, process.allocator_resident), 2),
+            RSS_OVERHEAD_BYTES: resident as i64 - process.allocator_resident as i64,
+            MEM_FRAGMENTATION_RATIO: Value::Real(ratio(resident, used), 2),
+            MEM_FRAGMENTATION_BYTES: resident as i64 - used as i64,
+        );
+    }
+
+    fields!(out,
         MEM_NOT_COUNTED_FOR_EVICT: ochre_base::memory::uncounted(),
         MEM_REPLICATION_BACKLOG: buffers.backlog,
         MEM_TOTAL_REPLICATION_BUFFERS: buffers.log,

@@ -185,7 +185,7 @@ impl Heap for Slabs {
     }
 }
 
-/// Returns jemalloc's statistics and the resident memory. Unavailable statistics are 0.
+/// Returns jemalloc's statistics and the resident memory. In the simulation, the statistics are 0.
 pub(crate) fn stats() -> MemoryFacts {
     use tikv_jemalloc_ctl::{epoch, stats};
     // Simulated processes share one heap.
@@ -193,7 +193,7 @@ pub(crate) fn stats() -> MemoryFacts {
     let read =
         |value: tikv_jemalloc_ctl::Result<usize>| value.ok().filter(|_| is_fresh).unwrap_or(0);
     MemoryFacts {
-        resident: crate::process::usage::resident(),
+        resident: ochre_os::platform::process_memory().map(|it| it.resident),
         allocated: read(stats::allocated::read()),
         active: read(stats::active::read()),
         allocator_resident: read(stats::resident::read()),

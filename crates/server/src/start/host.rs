@@ -151,7 +151,7 @@ impl Process {
             executable: executable(),
             started_s: shared.clock.now().steady_ms / 1000,
             supervised: manager.name().to_owned(),
-            system_memory: system_memory().unwrap_or(0),
+            system_memory: system_memory(),
             address_space_max: crate::process::usage::address_space_max(),
             memory_max: Some(memory_max()),
             ..Facts::default()
