@@ -28,7 +28,7 @@ use super::aof::Aof;
 use super::aof::directory::Directory;
 use crate::process::{log, reason};
 
-const NAME: &str = "sync.id";
+pub(super) const NAME: &str = "sync.id";
 const ALWAYS: &str = "always";
 const CLOSED: &str = "closed";
 const DIVERGED: &str = "diverged";

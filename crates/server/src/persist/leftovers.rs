@@ -1,6 +1,7 @@
-//! Removes the temporary files that killed servers have left in `dir`.
+//! Removes the temporary files that killed servers have left: snapshots in `dir`, and new versions
+//! of small files beside those files.
 //!
-//! Several servers may share that directory. So a file stays while the process in its name exists, or
+//! Several servers may share a directory. So a file stays while the process in its name exists, or
 //! while it is locked. Ochre locks a file that it writes, which also shows in other containers.
 //!
 //! Without an AOF, a complete snapshot that was not renamed may be the newest copy of the data. It
@@ -15,42 +16,65 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
 use super::aof::directory::Directory;
+use super::identity;
 use crate::process::{log, reason};
 
 /// The parts of a temporary name before and after its writer's process ID.
-type Pattern = (&'static str, &'static str);
+type Pattern<'a> = (&'a str, &'a str);
 
-const SNAPSHOTS: [Pattern; 2] = [("temp-", ".rdb"), ("temp-backup-", ".rdb")];
-const OTHERS: [Pattern; 5] = [
-    ("temp-rewriteaof-bg-", ".aof"),
-    ("temp-received-", ".rdb"),
-    ("temp-sync-", ".rdb"),
-    ("nodes.conf.", ".tmp"),
-    ("sync.id.", ".tmp"),
-];
+const SNAPSHOTS: [Pattern<'_>; 2] = [("temp-", ".rdb"), ("temp-backup-", ".rdb")];
+const OTHERS: [Pattern<'_>; 3] =
+    [("temp-rewriteaof-bg-", ".aof"), ("temp-received-", ".rdb"), ("temp-sync-", ".rdb")];
 
-/// Removes the leftovers, and logs each. Call it at the start.
-pub(crate) fn remove(settings: &Settings) -> io::Result<()> {
-    for name in disk::list(&settings.dir)? {
-        let path = settings.dir.join(&name);
-        match remove_if_left(settings, &name.to_string_lossy(), &path) {
-            Ok(false) => {}
-            Ok(true) => {
-                log::notice(&format!(
-                    "Removed {}, which a killed process has left",
-                    path.display()
-                ));
-            }
-            Err(error) => {
-                log::warning(&format!("Failed to remove {}: {}", path.display(), reason(&error)));
-            }
-        }
-    }
-    Ok(())
+/// Removes the leftovers of the data files. Call it at the start.
+pub(crate) fn remove(settings: &Settings) {
+    remove_where(&settings.dir, |name, path| is_left_snapshot(settings, name, path));
+
+    remove_beside(&settings.dir.join(identity::NAME));
+    remove_beside(&settings.cluster.config_file);
+    remove_beside(&Directory::of(settings).manifest_path());
 }
 
-fn remove_if_left(settings: &Settings, name: &str, path: &Path) -> io::Result<bool> {
-    let is_orphan = |pattern| writer(name, pattern).is_some_and(has_ended);
+/// Removes the leftovers of [`disk::replace`] for one file. Call it at the start.
+pub(crate) fn remove_beside(target: &Path) {
+    let (Some(dir), Some(name)) = (target.parent(), target.file_name()) else { return };
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    let before = format!("{}.", name.display());
+
+    remove_where(dir, |name, path| {
+        Ok(is_orphan(name, &(&before, ".tmp")) && File::open(path)?.try_lock()?)
+    });
+}
+
+/// Removes the files that `is_left` picks by name and path. Logs each, and each failure.
+fn remove_where(dir: &Path, is_left: impl Fn(&str, &Path) -> io::Result<bool>) {
+    let names = match disk::list(dir) {
+        Ok(names) => names,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            let (dir, why) = (dir.display(), reason(&error));
+            return log::notice(&format!("Cannot look for old temporary files in {dir}: {why}"));
+        }
+    };
+
+    for name in names {
+        let path = dir.join(&name);
+        let removed = match is_left(&name.to_string_lossy(), &path) {
+            Ok(false) => continue,
+            Ok(true) => disk::remove(&path),
+            Err(error) => Err(error),
+        };
+
+        let path = path.display();
+        match removed {
+            Ok(()) => log::notice(&format!("Removed {path}, which a killed process has left")),
+            Err(error) => log::warning(&format!("Failed to remove {path}: {}", reason(&error))),
+        }
+    }
+}
+
+fn is_left_snapshot(settings: &Settings, name: &str, path: &Path) -> io::Result<bool> {
+    let is_orphan = |pattern| is_orphan(name, pattern);
     let is_snapshot = SNAPSHOTS.iter().any(is_orphan);
     let is_named =
         settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name);
@@ -69,13 +93,13 @@ fn remove_if_left(settings: &Settings, name: &str, path: &Path) -> io::Result<bo
         log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
         return Ok(false);
     }
-
-    disk::remove(path)?;
     Ok(true)
 }
 
-fn writer(name: &str, (before, after): &Pattern) -> Option<u32> {
-    name.strip_prefix(before)?.strip_suffix(after)?.parse().ok()
+/// Whether a name has this pattern, and its writer has ended.
+fn is_orphan(name: &str, (before, after): &Pattern<'_>) -> bool {
+    let id = name.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+    id.and_then(|id| id.parse().ok()).is_some_and(has_ended)
 }
 
 /// In a container, each start has the ID of the one before.

@@ -280,9 +280,14 @@ impl Running {
         open_all(listening, settings, port)
     }
 
-    /// Loads the users, and catches the signals.
+    /// Removes the leftovers of the configuration, loads the users, and catches the signals.
     fn prepare(&self, settings: &Settings) -> anyhow::Result<()> {
         let engine = self.engine;
+        let config_file = engine.config.lock().file().map(ToOwned::to_owned);
+        for file in config_file.iter().chain(&settings.aclfile) {
+            leftovers::remove_beside(file);
+        }
+
         acl::load_at_start(engine, settings).map_err(|reason| {
             anyhow::anyhow!("Aborting Ochre startup because of ACL errors: {reason}")
         })?;
@@ -326,10 +331,8 @@ impl Running {
 
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
-        if recovery.from.is_none()
-            && let Err(error) = leftovers::remove(settings)
-        {
-            log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
+        if recovery.from.is_none() {
+            leftovers::remove(settings);
         }
         let is_recovery = recovery.from.is_some() || recovery.until.is_some();
         identity::check_before_load(settings, is_recovery).map_err(identity_error)?;

@@ -405,7 +405,12 @@ fn a_start_removes_only_the_temporary_files_of_killed_servers() {
     killed.kill();
 
     let locked = ochre_disk::Temporary::create(&dir.join("temp-backup-9999998.rdb")).unwrap();
-    let files: [(&str, &[u8], bool); 7] = [
+    std::fs::create_dir(dir.join("appendonlydir")).unwrap();
+    let files: [(&str, &[u8], bool); _] = [
+        ("appendonlydir/appendonly.aof.manifest.9999999.tmp", b"file", false),
+        ("users.acl", b"", true),
+        ("users.acl.9999999.tmp", b"user", false),
+        ("other.acl.9999999.tmp", b"user", true),
         ("temp-received-9999999.rdb", b"REDIS", false),
         ("temp-rewriteaof-bg-9999999.aof", b"REDIS", false),
         ("sync.id.9999999.tmp", b"always", false),
@@ -418,7 +423,7 @@ fn a_start_removes_only_the_temporary_files_of_killed_servers() {
         std::fs::write(dir.join(name), content).unwrap();
     }
 
-    let _server = dir.server(&[]);
+    let _server = dir.server(&["--aclfile", "users.acl"]);
     assert!(!unfinished.exists() && locked.path().exists());
     for (name, _, stays) in files {
         assert_eq!(dir.join(name).exists(), stays, "{name}");
