@@ -161,7 +161,7 @@ fn take_option(
 fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
     /// Options that keep a `--recover-from` server from changing the existing files. It may share
     /// its directory with the server that owns them.
-    const WRITES_NOTHING: [&str; 10] = [
+    const WRITES_NOTHING: [&str; 12] = [
         "--appendonly",
         "no",
         "--save",
@@ -170,6 +170,8 @@ fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
         "recovered.rdb",
         "--aof-load-truncated",
         "no",
+        "--min-sync-replicas",
+        "0",
         "--recovery-hold",
         "0",
     ];

@@ -331,11 +331,13 @@ impl Running {
 
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
+
+        // With `--recover-from`, the files in `dir` may be those of a running server.
         if recovery.from.is_none() {
             leftovers::remove(settings);
+            identity::check_before_load(settings, recovery.until.is_some())
+                .map_err(identity_error)?;
         }
-        let is_recovery = recovery.from.is_some() || recovery.until.is_some();
-        identity::check_before_load(settings, is_recovery).map_err(identity_error)?;
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::role::take_primary(engine);
 

@@ -218,7 +218,9 @@ fn files_kept_for_undo_can_start_another_server_and_expire_with_recovery_hold() 
     run(&mut client, "SET a 1;FLUSHALL;SET b 2");
     let held = await_files(&mut client);
     let elsewhere = TempDir::new("undo-elsewhere");
+    std::fs::write(elsewhere.join("sync.id"), "of a running server").unwrap();
     let copy = elsewhere.server(&["--recover-from", &held]);
+    assert!(elsewhere.join("sync.id").exists());
     assert_eq!(copy.client().shown("KEYS *"), r#"["a"]"#);
     let id = first(&mut client, "id").integer().unwrap();
     run(&mut client, &format!("RECOVER FORGET {id}"));
