@@ -58,6 +58,11 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
     switch.is_wanted = settings.sync_replicas > 0;
     if switch.is_wanted {
         membership::switch_on(engine, config_of(settings));
+        if is_malformed(&settings.replica.announce_ip) {
+            log::warning(
+                "The group ignores replica-announce-ip, which is not one host name or address",
+            );
+        }
     }
     if !engine.group.is_on() || switch.has_thread {
         return;
@@ -82,11 +87,13 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
 fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
     let settings = &engine.settings();
     let announced = &settings.replica.announce_ip;
-
-    // No node could read a membership with a host such as "10.0.0.1 10.0.0.2".
-    let is_usable = !announced.is_empty() && Address::parse(&format!("{announced}:0")).is_some();
-    let host = if is_usable { announced } else { local_ip };
+    let host = if announced.is_empty() || is_malformed(announced) { local_ip } else { announced };
     Address { host: host.to_owned(), port: services.announced_port(settings) }
+}
+
+/// No node could read a membership with a host such as "10.0.0.1 10.0.0.2".
+fn is_malformed(host: &str) -> bool {
+    Address::parse(&format!("{host}:0")).is_none()
 }
 
 /// The state of the thread `group`.

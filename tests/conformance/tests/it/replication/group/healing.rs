@@ -177,3 +177,12 @@ fn a_deposed_primary_closes_a_connection_at_its_next_command_on_data() {
     client.send_raw(b"PING\r\nGET k\r\n");
     assert_eq!(client.until_closed(), b"+PONG\r\n");
 }
+
+#[test]
+fn a_malformed_announced_address_is_reported_and_ignored() {
+    simulate!();
+    let nodes = group(&["--replica-announce-ip", "10.0.0.1,10.0.0.2"]);
+
+    nodes[0].ok("SET k v");
+    assert!(nodes[0].server.log().contains("ignores replica-announce-ip"));
+}
