@@ -55,3 +55,20 @@ fn running_out_of_files_is_survived() {
     });
     assert_eq!(first.shown("PING"), "PONG");
 }
+
+#[test]
+fn memory_that_cannot_be_measured_is_left_out() {
+    let server = Server::ochre(&["--save", ""]);
+    let mut client = server.client();
+    let mut has_figures = || {
+        [("INFO memory", "used_memory_rss"), ("MEMORY STATS", "rss-overhead")]
+            .map(|(line, figure)| client.shown(line).contains(figure))
+    };
+    assert_eq!(has_figures(), [true; 2]);
+
+    // The measurement opens a file.
+    let mut limit = std::process::Command::new("prlimit");
+    limit.args(["--nofile=3:3", "--pid", &server.pid().to_string()]);
+    assert!(limit.status().unwrap().success());
+    assert_eq!(has_figures(), [false; 2]);
+}
