@@ -9,13 +9,15 @@
 //! The command line stays as it is when the configuration comes from the standard input, which can be read only once,
 //! and when the system refuses the execution.
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr, OsString};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use ochre_config::{Config, Settings, table};
+use ochre_os::process::enter_directory;
 
 /// The environment variable that holds the PID of a process whose title is already set. A child
 /// inherits the variable but has a different PID.
@@ -48,16 +50,38 @@ pub(crate) fn take(config: &Config, mode: &str, dir: &Path) {
     }
     let Some(name) = args.first() else { return };
     let Some(program) = program(name, dir) else { return };
-    let mut command = Command::new(program);
-    command.arg0(title(config, name, mode)).current_dir(dir);
-    command.env(TITLED, ochre_os::process::id().to_string());
+
+    let mut variables = BTreeMap::from_iter(std::env::vars_os());
+    variables.insert(TITLED.into(), ochre_os::process::id().to_string().into());
     for (number, arg) in args.iter().enumerate() {
-        command.env(format!("{ARGUMENT}{number}"), arg);
+        variables.insert(format!("{ARGUMENT}{number}").into(), arg.clone());
     }
     // Terminate the list, in case another process left a further argument.
-    command.env_remove(format!("{ARGUMENT}{}", args.len()));
-    // If `exec` fails, the server runs without the title.
-    drop(command.exec());
+    variables.remove(OsStr::new(&format!("{ARGUMENT}{}", args.len())));
+
+    // If this fails, the server runs without the title.
+    drop(execute(&program, &title(config, name, mode), &variables, dir));
+}
+
+/// Replaces the process, or leaves it as it was. `Command::exec` does neither under an emulator: it
+/// gives a program that the kernel cannot run to the shell.
+fn execute(
+    program: &Path,
+    title: &str,
+    variables: &BTreeMap<OsString, OsString>,
+    dir: &Path,
+) -> io::Result<()> {
+    let program = CString::new(program.as_os_str().as_bytes())?;
+    let title = CString::new(title)?;
+    let lines =
+        variables.iter().map(|(name, value)| [name.as_bytes(), value.as_bytes()].join(&b'='));
+    let lines = lines.map(CString::new).collect::<Result<Vec<_>, _>>()?;
+
+    let data_dir = ochre_os::process::directory()?;
+    enter_directory(dir)?;
+    let Err(error) = nix::unistd::execve(&program, &[title], &lines);
+    enter_directory(&data_dir)?;
+    Err(error.into())
 }
 
 /// The path used to start this program. Its last component becomes the process name.

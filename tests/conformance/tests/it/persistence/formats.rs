@@ -149,19 +149,14 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
 fn data_moves_to_another_build_and_back() {
     let other = Program::At(std::env::var_os("OCHRE_OTHER_SERVER").unwrap().into());
     let this = Program::At(Program::Ochre.find().unwrap());
-    let start = |program, dir: &TempDir, options: &[&str]| {
-        dir.run(program, &[&["--set-proc-title", "no"], options].concat())
-    };
 
     for (from, to) in [(&this, &other), (&other, &this)] {
         let [source, target] = [(); 2].map(|()| TempDir::new("formats"));
-        let primary =
-            start(from, &source, &["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
+        let primary = source.run(from, &["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
         let client = &mut primary.client();
         fill(&primary);
 
-        let replica =
-            start(to, &target, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+        let replica = target.run(to, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
         wait_until("the snapshot", || {
             replica.client().info("replication", "master_link_status") == "up"
         });
@@ -176,7 +171,7 @@ fn data_moves_to_another_build_and_back() {
         for (file, is_aof) in [("dump.rdb", "no"), ("appendonlydir", "yes")] {
             let dir = TempDir::new("formats");
             copy(&source.join(file), &dir.join(file));
-            assert_same(&primary, &start(to, &dir, &["--appendonly", is_aof]));
+            assert_same(&primary, &dir.run(to, &["--appendonly", is_aof]));
         }
     }
 }
