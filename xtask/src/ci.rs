@@ -406,9 +406,11 @@ const EMULATED: &[&str] =
     &["types::", "keys::dump::", "persistence::formats::the_data", "peers::data_transfer::"];
 
 fn arm(tally: &mut Tally) -> Result<()> {
-    let server = platforms::arm_server()?;
-    exchange_data(&server, tally)?;
+    for page_bytes in [4 << 10, 16 << 10, 64 << 10] {
+        exchange_data(&platforms::arm_server(page_bytes)?, tally)?;
+    }
 
+    let server = platforms::arm_server(4 << 10)?;
     let mut tests = conformance(EMULATED)?;
     count_tests(tests.env("OCHRE_SERVER", server).env("OCHRE_TIER", "first"), tally)?;
 

@@ -39,15 +39,15 @@ pub(crate) fn check_macos() -> Result<()> {
     succeed(&mut check)
 }
 
-/// Builds the server for ARM. Returns a script that runs it under the emulator.
-pub(crate) fn arm_server() -> Result<PathBuf> {
+/// Builds the server for ARM. Returns a script that runs it under the emulator, with pages of this size.
+pub(crate) fn arm_server(page_bytes: u32) -> Result<PathBuf> {
     install::arm_tools()?;
     // Selecting a test gives all crates the features that they have in the unit tests.
     succeed(&mut cross(ARM, "build --workspace --bin ochre-server --test footprint --quiet"))?;
 
     let server = target_dir().join(ARM).join("debug/ochre-server");
     let script = target_dir().join("ochre-server");
-    install::write_wrapper(&script, &format!("{EMULATOR} {server:?} \"$@\""))?;
+    install::write_wrapper(&script, &format!("{EMULATOR} -p {page_bytes} {server:?} \"$@\""))?;
     Ok(script)
 }
 
