@@ -316,6 +316,17 @@ impl Engine {
         self.runtime_version.load(Ordering::Acquire)
     }
 
+    /// Tells writers whether BCAST clients need the changed keys. Call it after a change of the prefixes.
+    pub(crate) fn note_prefixes(&self) {
+        self.publish_interest(&self.runtime.lock());
+    }
+
+    /// The caller holds the lock of `runtime`, so an older count cannot replace a newer one.
+    fn publish_interest(&self, runtime: &RuntimeConfig) {
+        let prefixes = if self.tracking.prefixes.count() > 0 { Interest::PREFIXES } else { 0 };
+        self.interest.store(runtime.settings.notify_events.0 | prefixes, Ordering::Relaxed);
+    }
+
     /// Replaces the configuration; loops see it in their next iteration.
     pub fn set_runtime(&self, new: RuntimeConfig) {
         let mut runtime = self.runtime.lock();
@@ -329,9 +340,7 @@ impl Engine {
             *self.compressor.estimate.lock() = None;
         }
 
-        let events = new.settings.notify_events.0;
-        let prefixes = self.interest.load(Ordering::Relaxed) & Interest::PREFIXES;
-        self.interest.store(events | prefixes, Ordering::Relaxed);
+        self.publish_interest(&new);
         let password = (runtime.settings.requirepass != new.settings.requirepass)
             .then(|| new.settings.requirepass.clone());
         let new = Arc::new(new);

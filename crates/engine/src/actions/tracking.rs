@@ -24,7 +24,7 @@ use ochre_command::pending::Pushes;
 use ochre_command::spec::Flags;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
-use ochre_keyspace::notify::{Interest, Reader};
+use ochre_keyspace::notify::Reader;
 use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Target;
 use ochre_resp::{Protocol, Reply};
@@ -65,7 +65,7 @@ pub fn start(engine: &Engine, session: &mut Session, mut tracking: Tracking) {
     }
     let sizes = tracking.prefixes.iter().map(|prefix| 2 * prefix.len() + PREFIX_BOOKS);
     tracking.prefix_bytes = sizes.sum();
-    publish_interest(engine);
+    engine.note_prefixes();
     session.info.set_flag(FLAG_TRACKING_BROKEN, false);
     session.info.set_flag(FLAG_TRACKING, true);
     session.info.set_flag(FLAG_TRACKING_BCAST, tracking.bcast);
@@ -81,18 +81,9 @@ pub fn stop(engine: &Engine, session: &mut Session) {
     for prefix in &tracking.prefixes {
         engine.tracking.prefixes.remove(prefix, session.id());
     }
-    publish_interest(engine);
+    engine.note_prefixes();
     session.info.set_flag(FLAG_TRACKING | FLAG_TRACKING_BCAST | FLAG_TRACKING_BROKEN, false);
     session.info.redirect.store(-1, Ordering::Relaxed);
-}
-
-/// Updates the flag that makes writers collect changed keys for BCAST clients.
-fn publish_interest(engine: &Engine) {
-    if engine.tracking.prefixes.count() > 0 {
-        engine.interest.fetch_or(Interest::PREFIXES, Ordering::Relaxed);
-    } else {
-        engine.interest.fetch_and(!Interest::PREFIXES, Ordering::Relaxed);
-    }
 }
 
 /// Registers a tracking session with keys that it has read. Their locks are still held.
