@@ -1,7 +1,7 @@
 //! Promotion to primary, and the clients that wait for replicas (WAIT, WAITAOF).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{Ordering, fence};
 
 use ochre_keyspace::shard::Waiter;
 use ochre_resp::{Protocol, Reply};
@@ -104,6 +104,8 @@ pub(crate) const NO_AOF: &str =
 
 /// Unblocks the WAIT and WAITAOF clients whose condition is met, or can no longer be.
 pub fn serve_waiting(engine: &Engine) {
+    // One caller has stored an offset, and another a waiter. At least one must see both.
+    fence(Ordering::SeqCst);
     if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
         return;
     }

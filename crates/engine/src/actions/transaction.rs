@@ -43,12 +43,11 @@ pub(crate) fn end(cx: &mut Context<'_>) {
 /// Publishes the session's transaction state to other threads.
 pub(crate) fn publish_multi(cx: &Context<'_>) {
     let info = &cx.session.info;
-    let relaxed = Ordering::Relaxed;
     let (count, bytes) = match &cx.session.multi {
         Some(multi) => (multi.queue.len() as u32 + 1, multi.bytes as u64),
         None => (0, 0),
     };
-    info.multi.store(count, relaxed);
-    info.multi_bytes.store(bytes, relaxed);
+    info.multi.store(count, Ordering::Relaxed);
+    info.multi_bytes.store(bytes, Ordering::Release);
     info.set_flag(FLAG_MULTI, cx.session.multi.is_some());
 }

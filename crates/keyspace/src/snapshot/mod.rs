@@ -200,7 +200,7 @@ impl Walker {
             }
         }
         // Finish keys that moved to an already scanned shard.
-        while self.shared.open.load(Ordering::Relaxed) > 0 {
+        while self.shared.open.load(Ordering::Acquire) > 0 {
             for id in 0..shards.count() as ShardId {
                 self.close_keys(id, &mut turn);
             }

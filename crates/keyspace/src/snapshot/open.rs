@@ -85,7 +85,8 @@ impl Drop for Ticket {
         if !*self.is_closed.get_mut() && self.shared.capture.is_wanted() {
             self.shared.capture.give_up();
         }
-        self.shared.open.fetch_sub(1, Ordering::Relaxed);
+        // A walker that sees no open value must also see that the snapshot has failed.
+        self.shared.open.fetch_sub(1, Ordering::Release);
     }
 }
 
