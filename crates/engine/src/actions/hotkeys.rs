@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::state::hotkeys::Moment;
+use crate::state::hotkeys::{Moment, Tracking};
 use crate::state::registry::Row;
 
 impl Moment {
@@ -67,15 +67,20 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
 
 /// Stops tracking once DURATION has passed.
 pub(crate) fn end_when_due(engine: &Engine, now_ms: i64) {
+    if !engine.hotkeys.is_active() {
+        return;
+    }
+
+    // Without the lock, the deadline could be that of an earlier run.
+    let mut tracking = engine.hotkeys.tracking();
     let until_ms = engine.hotkeys.until_ms.load(Ordering::Relaxed);
-    if engine.hotkeys.is_active() && now_ms >= until_ms {
-        end(engine, until_ms);
+    if now_ms >= until_ms {
+        end(engine, &mut tracking, until_ms);
     }
 }
 
 /// Stops tracking. Returns false if it was not active.
-pub(crate) fn end(engine: &Engine, at_ms: i64) -> bool {
-    let mut tracking = engine.hotkeys.tracking();
+pub(crate) fn end(engine: &Engine, tracking: &mut Option<Tracking>, at_ms: i64) -> bool {
     let Some(tracking) = tracking.as_mut().filter(|tracking| tracking.ended.is_none()) else {
         return false;
     };

@@ -167,8 +167,9 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let until_ms = wanted.duration_ms.map_or(i64::MAX, |ms| now_ms.saturating_add(ms));
     hot.until_ms.store(until_ms, Ordering::Relaxed);
     *tracking = Some(Tracking { wanted, began: Moment::take(engine, now_ms), ended: None });
-    drop(tracking);
     hot.active.store(true, Ordering::Relaxed);
+    drop(tracking);
+
     cx.reply().ok();
     Ok(())
 }
@@ -176,7 +177,7 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn stop(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let now_ms = cx.worker.now.unix_ms;
     end_when_due(cx.engine, now_ms);
-    if end(cx.engine, now_ms) {
+    if end(cx.engine, &mut cx.engine.hotkeys.tracking(), now_ms) {
         cx.reply().ok();
     } else {
         cx.reply().null();
