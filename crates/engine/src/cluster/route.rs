@@ -167,6 +167,8 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     }
 
     let is_exec = row.spec.flags.contains(Flags::RUNS_QUEUE);
+    // The lease is read first, because a renewed one does not hold for an older view.
+    let has_lease = handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
     let view = Arc::clone(cx.worker.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
@@ -203,7 +205,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         return Some(CROSS_SLOT.into());
     }
 
-    slots.iter().find_map(|keys| decide(cx, row, args, &view, keys, is_only).err())
+    slots.iter().find_map(|keys| decide(cx, row, args, &view, has_lease, keys, is_only).err())
 }
 
 /// Whether this server is still a replica although the slot map lists it as a primary.
@@ -233,6 +235,7 @@ fn decide(
     row: &Row,
     args: &[&[u8]],
     view: &View,
+    has_lease: bool,
     keys: &Keys<'_>,
     is_only: bool,
 ) -> Result<(), Stop> {
@@ -252,8 +255,7 @@ fn decide(
         return Err(NOT_SERVED.into());
     }
 
-    let has_lease = |handle: &Arc<Handle>| handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
-    if !view.is_ok || !cx.engine.cluster.handle().is_some_and(has_lease) {
+    if !view.is_ok || !has_lease {
         let is_served = if keys.are_channels {
             settings.shard_channels_when_down
         } else {
