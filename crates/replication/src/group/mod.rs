@@ -155,6 +155,8 @@ pub struct Machine {
     reached_quorum_at: BootTime,
     /// The last time at which this primary has heard of a leader that is newer than its data.
     deposed_at: BootTime,
+    /// The last time at which this primary could not tell who the members are, because others had newer data.
+    outdated_at: BootTime,
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     /// Lines for the server's log file.
@@ -186,6 +188,7 @@ impl Machine {
             served_at: BootTime::default(),
             reached_quorum_at: BootTime::default(),
             deposed_at: BootTime::LONG_AGO,
+            outdated_at: BootTime::LONG_AGO,
             version: 0,
             log_lines: Vec::new(),
             checked: None,

@@ -266,30 +266,29 @@ impl Machine {
             self.peers.entry(address).or_default();
         }
 
-        self.reached_quorum_at = self.reached_quorum_at.max(self.last_quorum_contact());
+        self.note_health();
     }
 
-    /// The time since which a quorum has answered; the present time if no failover is wanted.
-    fn last_quorum_contact(&self) -> BootTime {
+    /// Updates the times by which [`Machine::is_cut_off`] judges.
+    fn note_health(&mut self) {
         let now = self.facts.now;
         // Once the replicas have another primary, this one must look up to be demoted.
         let is_followed = self.peers.values().any(|peer| self.is_recent(peer.followed_at));
         if self.has_failed_catch_up && !self.is_loading && is_followed {
-            return BootTime::LONG_AGO;
-        }
-
-        // Data without a membership may be newer than any group, so no failover should replace it.
-        let Some(membership) = &self.membership else { return now };
-        if self.has_lease() || self.catch_up_source().is_some() {
-            return now;
+            return;
         }
 
         // An outdated membership may have no quorum left, and sentinels demote no server that is down.
-        if self.is_recent(self.deposed_at) {
-            return now;
-        }
+        let outdated_at = if self.catch_up_source().is_some() { now } else { self.deposed_at };
+        self.outdated_at = self.outdated_at.max(outdated_at);
 
-        membership.quorum_value(|member| self.answered_at(member.id))
+        let contact = match &self.membership {
+            // Data without a membership may be newer than any group, so no failover should replace it.
+            None => now,
+            Some(_) if self.has_lease() => now,
+            Some(membership) => membership.quorum_value(|member| self.answered_at(member.id)),
+        };
+        self.reached_quorum_at = self.reached_quorum_at.max(contact);
     }
 
     /// Whether no majority has answered this primary for `sync-timeout`. It should then appear to be
@@ -303,6 +302,7 @@ impl Machine {
         };
 
         !matches!(self.role, Role::Follower)
+            && !self.is_recent(self.outdated_at)
             && self.facts.now - self.reached_quorum_at.max(self.served_at) > timeout_ms
     }
 

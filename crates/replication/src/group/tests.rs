@@ -536,6 +536,24 @@ fn the_last_follower_of_a_cut_off_leader_votes_for_a_successor() {
 }
 
 #[test]
+fn news_of_another_leader_do_not_restart_the_timeout_of_a_cut_off_primary() {
+    let mut world = World::new(1);
+    assert_eq!((0..STEPS).try_for_each(|_| world.step()), Ok(()));
+    world.machine(0).config.timeout_ms = 10_000;
+
+    let is_cut_off_after = |world: &mut World, time_ms| {
+        world.machine(0).tick(&[]);
+        world.now_ms += time_ms;
+        world.machine(0).is_cut_off()
+    };
+    assert!(is_cut_off_after(&mut world, 11_000));
+
+    world.machine(0).note_leader(99);
+    assert!(!is_cut_off_after(&mut world, 1000));
+    assert!(is_cut_off_after(&mut world, 2000));
+}
+
+#[test]
 fn a_membership_survives_its_text_form() {
     let text = "ochre-membership 0000000000000001 7 0000000000000002@::1:6379 owned=0-5,9-9 given=6-8 \
                 move=leaving/n/0000000000000003,2/s/4-5";
