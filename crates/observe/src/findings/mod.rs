@@ -84,6 +84,7 @@ const RULES: &[(&str, Rule)] = &[
     ("cluster", cluster),
     ("failed-node", failed_node),
     ("majority", majority),
+    ("volatile", volatile_group),
     ("replication", replication),
     ("resync", resync),
     ("set-aside", set_aside),
@@ -403,7 +404,7 @@ fn majority(evidence: &Evidence<'_>) -> Option<Advice> {
         return Some(Advice::new(Look, phrase!("The group misses a member"), detail, link));
     }
     if report.number(Field::SYNC_OTHER_REPLICAS) == 0.0 {
-        return volatile_group(evidence);
+        return None;
     }
     let title = phrase!("A replica of the group lacks min-sync-replicas");
     let detail = phrase!(

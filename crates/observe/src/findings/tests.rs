@@ -166,6 +166,9 @@ fn a_group_is_reported_unless_it_is_whole() {
     assert_eq!(with_fields!(SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 1), "");
     assert!(with_fields!(SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 2).contains("2 crashes"));
     assert!(with_fields!(SYNC_OTHER_REPLICAS: 1).contains("lacks min-sync-replicas"));
+
+    let both = with_fields!(SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 2, SYNC_OTHER_REPLICAS: 1);
+    assert!(both.contains("2 crashes") && both.contains("lacks min-sync-replicas"));
 }
 
 #[test]
