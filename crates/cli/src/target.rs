@@ -243,7 +243,9 @@ impl Target {
             let reply = connection.call(command)?;
             let Some(error) = reply.error() else { return Ok(()) };
             let line = format!("{name} failed: {}", text(error));
-            ensure!(*FLAVOR != Flavor::Ochre, line);
+            // Sentinels often have no password although their servers have one.
+            let needs_no_login = error.starts_with(b"ERR AUTH <password> called without any");
+            ensure!(needs_no_login || *FLAVOR != Flavor::Ochre, line);
             warn!("{line}");
             Ok(())
         };
