@@ -68,6 +68,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has a synchronous group that is stopped or at risk'
           description: *next
+      - alert: OchreVolatile
+        expr: ochre_finding_level{rule="volatile"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a synchronous group that crashes would stop for good'
+          description: *next
       - alert: OchreReplication
         expr: ochre_finding_level{rule="replication"} > 0
         for: 0m
