@@ -29,6 +29,12 @@ fn each_failure_is_one_line_and_an_exit_code() {
 }
 
 #[test]
+fn a_needless_password_gives_only_a_warning() {
+    let server = Server::ochre(&ochre_testkit::NO_PASSWORD);
+    cli(&server, "--no-auth-warning -a x ping").ends(0, &["AUTH failed", "PONG"]);
+}
+
+#[test]
 fn no_further_line_runs_after_a_transaction_or_selected_database_is_lost() {
     let server = Server::ochre(&[]);
     for (before, after) in [
