@@ -136,6 +136,7 @@ const SECOND_TIER: &[Stage] = &[
             step("miri", "the unsafe code and admission under Miri", |tally| {
                 miri(UNSAFE_PARTS, tally)
             }),
+            step("races", "commands on two threads, with Miri's weak memory", races),
             step("sanitizer", "scripts and their fuzzers under the address sanitizer", sanitizer),
             step("interleavings", "locks and queues under shuttle", interleavings),
         ],
@@ -579,6 +580,14 @@ fn miri(parts: &[(&str, &[&str])], tally: &mut Tally) -> Result<()> {
         let mut tests = cargo::nightly(&format!("miri test -p {package} --quiet --lib --"));
         count_tests(tests.args(*modules).env("MIRIFLAGS", "-Zmiri-strict-provenance"), tally)
     })
+}
+
+/// Miri's checks of pointers are too slow for a whole engine, which is also never freed.
+fn races(tally: &mut Tally) -> Result<()> {
+    const FLAGS: &str =
+        "-Zmiri-disable-stacked-borrows -Zmiri-disable-validation -Zmiri-ignore-leaks";
+    let mut tests = cargo::nightly("miri test -p ochre-engine --quiet --lib -- races::");
+    count_tests(tests.env("MIRIFLAGS", FLAGS), tally)
 }
 
 #[cfg(test)]

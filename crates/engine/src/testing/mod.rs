@@ -9,6 +9,8 @@
 
 mod host;
 #[cfg(all(test, not(feature = "shuttle")))]
+mod races;
+#[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
 
 use std::collections::BTreeMap;
