@@ -42,7 +42,6 @@ use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::{Stream, is_silence};
 use ochre_os::net::{Socket, resolve};
 use ochre_os::thread;
-use ochre_rdb::LoadError;
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
 use ochre_replication::group::{Machine, NodeId};
 use ochre_replication::lineage::{Lineage, Point};
@@ -117,9 +116,9 @@ pub(super) enum LinkError {
     DataTooEarly,
     #[error("protocol error in the replication stream")]
     BadStream,
-    /// The first bytes of the payload are no RDB that this server can read.
+    /// The payload is no RDB that this server can read. The old data stays.
     #[error("the primary's snapshot cannot be loaded: {0}")]
-    NoSnapshot(LoadError),
+    NoSnapshot(RdbError),
     #[error("Failed trying to load the MASTER synchronization DB: {0}")]
     Unreadable(RdbError),
     /// The state machine of the protocol has ended the link.

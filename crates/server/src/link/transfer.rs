@@ -38,7 +38,6 @@ use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
 use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
-use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 use ochre_replication::lineage::Point;
 
 use super::replica::{LinkError, PrimaryConnection};
@@ -102,6 +101,7 @@ fn load_diskless(
     while !is_complete && ready.len() < header_size(&ready) {
         is_complete = connection.read_snapshot(&mut ready)?;
     }
+    load::check_format(engine, &ready[..]).map_err(LinkError::NoSnapshot)?;
 
     let origin = Origin::read(&ready[..]);
     let from = Payload::Link { ready, at: 0, is_complete };
@@ -127,9 +127,8 @@ fn load_from_disk(
     total: Option<u64>,
 ) -> Result<(), LinkError> {
     let engine = connection.context.engine;
-    let mut received = Received::create(&engine.settings().dir, total)?;
-    to_file(connection, &mut received)?;
-    let received = received.finish()?;
+    let received = Received::create(&engine.settings().dir, total)?;
+    let received = to_file(connection, received)?;
 
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
@@ -191,40 +190,40 @@ pub(super) fn is_empty(engine: &Engine) -> bool {
     })
 }
 
-fn to_file(connection: &mut PrimaryConnection<'_>, file: &mut Received) -> Result<(), LinkError> {
+/// Receives the RDB, and checks its format: at its start, or throughout if its version is unknown.
+fn to_file(
+    connection: &mut PrimaryConnection<'_>,
+    mut file: Received,
+) -> Result<Replacement, LinkError> {
     let mut part = Vec::new();
     let mut is_complete = false;
     while !is_complete && part.len() < CHECKED {
         is_complete = connection.read_snapshot(&mut part)?;
     }
-    check_start(&part)?;
+    load::check_format(connection.context.engine, &part[..]).map_err(LinkError::NoSnapshot)?;
+    let has_unknown_version = load::has_unknown_version(&part);
+
     file.write_all(&part)?;
     while !is_complete {
         part.clear();
         is_complete = connection.read_snapshot(&mut part)?;
         file.write_all(&part)?;
     }
-    Ok(())
+
+    let file = file.finish()?;
+    if has_unknown_version {
+        check_file(connection, File::open(file.path())?)?;
+    }
+    Ok(file)
 }
 
-/// Fails if these bytes cannot be the start of an RDB.
-fn check_start(start: &[u8]) -> Result<(), LinkError> {
-    let parse = || {
-        let mut reader = RdbReader::new(start, ReadOptions::default())?;
-        while !matches!(reader.next_item()?, Item::End) {}
-        Ok(())
-    };
-    match parse() {
-        Err(
-            error @ (LoadError::Signature
-            | LoadError::Version { .. }
-            | LoadError::Compressed
-            | LoadError::UnknownType(_)
-            | LoadError::ValkeyType { .. }),
-        ) => Err(LinkError::NoSnapshot(error)),
-        // The load reports any other error.
-        _ => Ok(()),
-    }
+/// Looks for unknown types in a whole file, while the old data is still served.
+fn check_file(connection: &mut PrimaryConnection<'_>, file: File) -> Result<(), LinkError> {
+    let engine = connection.context.engine;
+    let mut source = Source { connection, from: Payload::File(file), failure: None };
+
+    load::check_format(engine, &mut source).map_err(LinkError::NoSnapshot)?;
+    source.failure.map_or(Ok(()), Err)
 }
 
 /// The source of the RDB bytes.

@@ -16,7 +16,7 @@ pub(crate) enum RdbError {
     #[error("{}", reason(.0))]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Header(LoadError),
+    Format(LoadError),
     /// The reader cannot find the end of a record. `key` is already fit for the log.
     #[error("at offset {offset}, doing {stage}{}: {error}", of_key(.key.as_deref()))]
     Structure { offset: u64, stage: &'static str, key: Option<String>, error: LoadError },

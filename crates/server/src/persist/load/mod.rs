@@ -18,6 +18,7 @@ mod destination;
 mod error;
 mod expired;
 mod foreign;
+mod format;
 mod origin;
 mod pace;
 mod parallel;
@@ -41,9 +42,8 @@ use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_os::thread;
 use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
-use ochre_replication::group::Membership;
 use ochre_types::limits::Limits;
-use ochre_types::module::{ModuleAux, Part};
+use ochre_types::module::ModuleAux;
 use ochre_types::table::Lines;
 
 use self::foreign::ForeignKeys;
@@ -54,6 +54,7 @@ pub(crate) use self::aside::TempKeyspace;
 pub(crate) use self::destination::Destination;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
+pub(crate) use self::format::{check_format, has_unknown_version};
 pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin};
 pub(crate) use self::pace::{Interrupted, Pace};
 
@@ -217,7 +218,7 @@ pub(crate) fn load_into<R: Read>(
         relaxed: runtime.settings.rdb_relaxed,
         size: options.size,
     };
-    let mut reader = RdbReader::new(read, read_options).map_err(RdbError::Header)?;
+    let mut reader = RdbReader::new(read, read_options).map_err(RdbError::Format)?;
     if !reader.is_known_version() {
         log::warning(&format!(
             "RDB version {} is unknown. The file loads only if all its types are known.",
@@ -331,16 +332,11 @@ where
                 predecessor = Predecessor::None;
             }
             Piece::Item(Item::Aux { name, value }) if name == MEMBERSHIP_FIELD => {
-                Membership::parse(&String::from_utf8_lossy(&value)).ok_or(RdbError::Membership)?;
+                format::check_membership(&value)?;
             }
             Piece::Item(Item::ModuleAux(aux)) => definitions.push(aux),
             Piece::Item(Item::Aux { name, value }) if name.starts_with(AUX_PREFIX.as_bytes()) => {
-                let name = String::from_utf8_lossy(&name).into_owned();
-                definitions.push(ModuleAux {
-                    name,
-                    version: 0,
-                    parts: vec![Part::String(value.into())],
-                });
+                definitions.push(format::definition(&name, &value));
             }
             Piece::Item(item) => {
                 if let Item::Aux { name, value } = &item

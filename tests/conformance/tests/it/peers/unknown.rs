@@ -99,6 +99,32 @@ fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
     assert!(replica.log().contains("Skipped keys of unknown types"));
 }
 
+/// A replica that has loaded the key `k`, and is then sent `snapshot`.
+fn resynchronize(snapshot: &[u8], complaint: &str) -> Server {
+    let (listener, port) = primary();
+    let replica = Server::ochre(&[&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat());
+    let link = serve(&listener, &rdb("0012", STRING));
+    await_link(&mut replica.client());
+    drop(link);
+
+    let _link = serve(&listener, snapshot);
+    await_log(&replica, complaint);
+    replica
+}
+
+#[test]
+fn a_replica_keeps_its_data_if_a_snapshot_has_a_newer_format() {
+    let large = [&b"\0\x01l\x80\0\x40\0\0"[..], &vec![b'x'; 4 << 20]].concat();
+    for (snapshot, complaint) in [
+        (rdb("0099", &[&large, NEW_TYPE].concat()), "unknown type or opcode 99"),
+        (rdb("0012", b"\xfa\x10ochre-membership\x03new"), "a newer version"),
+        (rdb("0012", b"\xfa\x13ochre-module-search\x03new"), "definitions cannot be loaded"),
+    ] {
+        let replica = resynchronize(&snapshot, complaint);
+        assert_eq!(replica.client().shown("KEYS *"), r#"["k"]"#, "{complaint}");
+    }
+}
+
 /// The offset of the next acknowledgement that follows a GETACK.
 fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) -> usize {
     let request = command("REPLCONF GETACK *");

@@ -1,0 +1,69 @@
+//! Finds a newer format in an RDB without loading it, so that a replica can keep its old data.
+
+use std::io::Read;
+
+use ochre_command::module::AUX_PREFIX;
+use ochre_engine::engine::Engine;
+use ochre_rdb::{Item, LoadError, Piece, RdbReader, ReadOptions};
+use ochre_replication::group::Membership;
+use ochre_types::module::{ModuleAux, Part};
+
+use super::foreign::check_definitions;
+use super::{MEMBERSHIP_FIELD, RdbError};
+
+/// Whether an RDB that begins with `start` has a version that may bring unknown types.
+pub(crate) fn has_unknown_version(start: &[u8]) -> bool {
+    RdbReader::new(start, ReadOptions::default()).is_ok_and(|it| !it.is_known_version())
+}
+
+/// Fails if an RDB, or the start of one, has an unknown type, membership or index definition.
+/// Damage and an early end are left to the load.
+pub(crate) fn check_format(engine: &Engine, read: impl Read) -> Result<(), RdbError> {
+    let mut reader = match RdbReader::new(read, ReadOptions::default()) {
+        Ok(reader) => reader,
+        Err(error) => return refuse_if_unknown(error),
+    };
+
+    let mut record = Vec::new();
+    loop {
+        match reader.next_piece(&mut record) {
+            Ok(Piece::Item(Item::End)) => return Ok(()),
+            Ok(Piece::Item(Item::Aux { name, value })) => check_field(engine, &name, &value)?,
+            Ok(_) => record.clear(),
+            Err(error) => return refuse_if_unknown(error),
+        }
+    }
+}
+
+fn refuse_if_unknown(error: LoadError) -> Result<(), RdbError> {
+    match error {
+        LoadError::Signature
+        | LoadError::Version { .. }
+        | LoadError::Compressed
+        | LoadError::UnknownType(_)
+        | LoadError::ValkeyType { .. } => Err(RdbError::Format(error)),
+        _ => Ok(()),
+    }
+}
+
+fn check_field(engine: &Engine, name: &[u8], value: &[u8]) -> Result<(), RdbError> {
+    if name == MEMBERSHIP_FIELD {
+        return check_membership(value);
+    }
+    if !name.starts_with(AUX_PREFIX.as_bytes()) {
+        return Ok(());
+    }
+
+    let may_skip = engine.settings().skips_unknown_modules;
+    check_definitions(engine, &[definition(name, value)], may_skip).map_err(RdbError::Definitions)
+}
+
+pub(super) fn check_membership(text: &[u8]) -> Result<(), RdbError> {
+    Membership::parse(&String::from_utf8_lossy(text)).map(drop).ok_or(RdbError::Membership)
+}
+
+/// The aux field of one of Ochre's modules, in the form that the data of Redis' modules has.
+pub(super) fn definition(name: &[u8], value: &[u8]) -> ModuleAux {
+    let name = String::from_utf8_lossy(name).into_owned();
+    ModuleAux { name, version: 0, parts: vec![Part::String(value.to_vec().into())] }
+}
