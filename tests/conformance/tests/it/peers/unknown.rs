@@ -125,6 +125,12 @@ fn a_replica_keeps_its_data_if_a_snapshot_has_a_newer_format() {
     }
 }
 
+#[test]
+fn a_replica_that_a_failed_load_has_emptied_is_promoted_last() {
+    let replica = resynchronize(&rdb("0012", &STRING.repeat(2)), "duplicated key");
+    assert_eq!(replica.client().info("replication", "slave_priority"), i32::MAX.to_string());
+}
+
 /// The offset of the next acknowledgement that follows a GETACK.
 fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) -> usize {
     let request = command("REPLCONF GETACK *");
