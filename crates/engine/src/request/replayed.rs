@@ -14,8 +14,10 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::trace::{self, Trace};
 use ochre_command::ReplyError;
+use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::PropagationError;
+use ochre_families::dump::{BAD_FOOTER, BAD_VALUE};
 use ochre_replication::group::Machine;
 
 use crate::actions::group;
@@ -55,9 +57,11 @@ fn warn_of_disk(cx: &Context<'_>) {
 }
 
 /// Whether an error aborts the replay of a file. A refused command does, because no server writes
-/// one. So does a failed SELECT, because the next writes would have no database.
-fn stops(row: Option<&Row>, refused: bool) -> bool {
-    refused || selects(row)
+/// one. So does a failed SELECT, because the next writes would have no database. So does an
+/// unknown option or payload, which a newer version has written.
+fn stops(row: Option<&Row>, refused: bool, error: &ReplyError) -> bool {
+    let is_unknown = [SYNTAX, BAD_FOOTER, BAD_VALUE].iter().any(|it| it.0 == error.0);
+    refused || selects(row) || is_unknown
 }
 
 fn selects(row: Option<&Row>) -> bool {
@@ -77,7 +81,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = is_replica && engine.loading.is_on();
-    if cx.worker.source == Source::File && stops(row, refused) && !is_skipped {
+    if cx.worker.source == Source::File && stops(row, refused, error) && !is_skipped {
         cx.worker.replay_outcome.refusal.get_or_insert(text);
         return;
     }

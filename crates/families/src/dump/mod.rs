@@ -29,8 +29,11 @@ const BAD_TTL: ReplyError = ReplyError::fixed("ERR Invalid TTL value, must be >=
 const BAD_IDLE: ReplyError = ReplyError::fixed("ERR Invalid IDLETIME value, must be >= 0");
 const BAD_FREQUENCY: ReplyError =
     ReplyError::fixed("ERR Invalid FREQ value, must be >= 0 and <= 255");
-const BAD_FOOTER: ReplyError = ReplyError::fixed("ERR DUMP payload version or checksum are wrong");
-const BAD_VALUE: ReplyError = ReplyError::fixed("ERR Bad data format");
+/// The error for a payload that is damaged, or of a newer version.
+pub const BAD_FOOTER: ReplyError =
+    ReplyError::fixed("ERR DUMP payload version or checksum are wrong");
+/// The error for a payload whose value cannot be read.
+pub const BAD_VALUE: ReplyError = ReplyError::fixed("ERR Bad data format");
 
 const RESTORES: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::LOADS_VALUE);
 const TARGET: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));

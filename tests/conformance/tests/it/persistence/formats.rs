@@ -120,6 +120,8 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
         ("dump.rdb", snapshot(b"\xfa\x13ochre-module-search\x03new"), "cannot be loaded"),
         ("dump.rdb", snapshot(b"\xfa\x10ochre-membership\x03new"), "a newer version"),
         (INCREMENT, "*1\r\n$6\r\nFUTURE\r\n".into(), "Unknown command 'FUTURE'"),
+        (INCREMENT, "*2\r\n$7\r\nFLUSHDB\r\n$6\r\nFUTURE\r\n".into(), "syntax error"),
+        (INCREMENT, "*4\r\n$7\r\nRESTORE\r\n$1\r\n?\r\n$1\r\n0\r\n$1\r\n?\r\n".into(), "payload"),
         (INCREMENT, membership.into(), "a newer version"),
         (MANIFEST, "file new seq 1 type x\n".into(), "Unknown AOF file type"),
         ("sync.id", identity.into(), "a newer version"),
