@@ -4,11 +4,11 @@
 //! Several servers may share a directory. So a file stays while the process in its name exists, or
 //! while it is locked. Ochre locks a file that it writes, which also shows in other containers.
 //!
-//! Without an AOF, a complete snapshot that was not renamed may be the newest copy of the data. It
-//! stays, and so does a file that the settings name.
+//! A complete snapshot that was not renamed may be the best copy of the data. It stays until an AOF
+//! has loaded. A file that the settings name always stays.
 
 use std::io::{self, Read, Seek, SeekFrom};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ochre_config::Settings;
 use ochre_disk::{self as disk, File};
@@ -26,13 +26,16 @@ const SNAPSHOTS: [Pattern<'_>; 2] = [("temp-", ".rdb"), ("temp-backup-", ".rdb")
 const OTHERS: [Pattern<'_>; 3] =
     [("temp-rewriteaof-bg-", ".aof"), ("temp-received-", ".rdb"), ("temp-sync-", ".rdb")];
 
-/// Removes the leftovers of the data files. Call it at the start.
-pub(crate) fn remove(settings: &Settings) {
-    remove_where(&settings.dir, |name, path| is_left_snapshot(settings, name, path));
+/// Removes the leftovers of the data files. Call it before the load. Returns the complete snapshots
+/// that the AOF will make needless.
+pub(crate) fn remove(settings: &Settings) -> Vec<PathBuf> {
+    let mut complete = Vec::new();
+    remove_where(&settings.dir, |name, path| is_left_snapshot(settings, name, path, &mut complete));
 
     remove_beside(&settings.dir.join(identity::NAME));
     remove_beside(&settings.cluster.config_file);
     remove_beside(&Directory::of(settings).manifest_path());
+    complete
 }
 
 /// Removes the leftovers of [`disk::replace`] for one file. Call it at the start.
@@ -47,7 +50,7 @@ pub(crate) fn remove_beside(target: &Path) {
 }
 
 /// Removes the files that `is_left` picks by name and path. Logs each, and each failure.
-fn remove_where(dir: &Path, is_left: impl Fn(&str, &Path) -> io::Result<bool>) {
+fn remove_where(dir: &Path, mut is_left: impl FnMut(&str, &Path) -> io::Result<bool>) {
     let names = match disk::list(dir) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
@@ -59,21 +62,31 @@ fn remove_where(dir: &Path, is_left: impl Fn(&str, &Path) -> io::Result<bool>) {
 
     for name in names {
         let path = dir.join(&name);
-        let removed = match is_left(&name.to_string_lossy(), &path) {
-            Ok(false) => continue,
-            Ok(true) => disk::remove(&path),
-            Err(error) => Err(error),
-        };
-
-        let path = path.display();
-        match removed {
-            Ok(()) => log::notice(&format!("Removed {path}, which a killed process has left")),
-            Err(error) => log::warning(&format!("Failed to remove {path}: {}", reason(&error))),
+        match is_left(&name.to_string_lossy(), &path) {
+            Ok(false) => {}
+            Ok(true) => remove_file(&path),
+            Err(error) => {
+                log::warning(&format!("Cannot read {}: {}", path.display(), reason(&error)));
+            }
         }
     }
 }
 
-fn is_left_snapshot(settings: &Settings, name: &str, path: &Path) -> io::Result<bool> {
+/// Removes one leftover, and logs the result.
+pub(crate) fn remove_file(path: &Path) {
+    let shown = path.display();
+    match disk::remove(path) {
+        Ok(()) => log::notice(&format!("Removed {shown}, which a killed process has left")),
+        Err(error) => log::warning(&format!("Failed to remove {shown}: {}", reason(&error))),
+    }
+}
+
+fn is_left_snapshot(
+    settings: &Settings,
+    name: &str,
+    path: &Path,
+    complete: &mut Vec<PathBuf>,
+) -> io::Result<bool> {
     let is_orphan = |pattern| is_orphan(name, pattern);
     let is_snapshot = SNAPSHOTS.iter().any(is_orphan);
     let is_named =
@@ -87,19 +100,23 @@ fn is_left_snapshot(settings: &Settings, name: &str, path: &Path) -> io::Result<
         return Ok(false);
     }
 
-    let has_aof =
-        || settings.append_only && disk::metadata(&Directory::of(settings).manifest_path()).is_ok();
-    if is_snapshot && !has_aof() && may_be_complete(&mut file)? {
-        log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
-        return Ok(false);
+    if !is_snapshot || !may_be_complete(&mut file)? {
+        return Ok(true);
     }
-    Ok(true)
+
+    if settings.append_only && disk::metadata(&Directory::of(settings).manifest_path()).is_ok() {
+        complete.push(path.to_owned());
+    } else {
+        log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
+    }
+    Ok(false)
 }
 
 /// Whether a name has this pattern, and its writer has ended.
 fn is_orphan(name: &str, (before, after): &Pattern<'_>) -> bool {
     let id = name.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-    id.and_then(|id| id.parse().ok()).is_some_and(has_ended)
+    // A date has eight digits, and a process ID at most seven.
+    id.filter(|id| id.len() <= 7).and_then(|id| id.parse().ok()).is_some_and(has_ended)
 }
 
 /// In a container, each start has the ID of the one before.

@@ -333,8 +333,9 @@ impl Running {
         engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
 
         // With `--recover-from`, the files in `dir` may be those of a running server.
+        let mut spare_snapshots = Vec::new();
         if recovery.from.is_none() {
-            leftovers::remove(settings);
+            spare_snapshots = leftovers::remove(settings);
             identity::check_before_load(settings, recovery.until.is_some())
                 .map_err(identity_error)?;
         }
@@ -380,6 +381,9 @@ impl Running {
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
         let has_loops = loading.is_some();
         if loaded.is_ok() {
+            for path in &spare_snapshots {
+                leftovers::remove_file(path);
+            }
             holds::take_up(engine, &shared.aof, settings);
             drop(loading);
         }

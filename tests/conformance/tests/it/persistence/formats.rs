@@ -130,6 +130,7 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
     ] {
         let dir = fixture();
         fs::write(dir.join(file), content).unwrap();
+        fs::write(dir.join("temp-9999999.rdb"), snapshot(b"")).unwrap();
         let before = files(dir.path());
 
         let mut options = vec!["--min-sync-replicas", "1", "--aclfile", "users.acl"];
@@ -143,6 +144,15 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
         assert!(code == Some(1) && log.contains(complaint), "{file}: {log}");
         assert!(files(dir.path()) == before, "{file}: the start has changed a file");
     }
+}
+
+#[test]
+fn a_complete_leftover_goes_once_the_aof_has_loaded() {
+    let dir = fixture();
+    fs::rename(dir.join("dump.rdb"), dir.join("temp-9999999.rdb")).unwrap();
+
+    let _server = dir.server(&["--appendonly", "yes"]);
+    wait_until("it is removed", || !dir.join("temp-9999999.rdb").exists());
 }
 
 /// `OCHRE_OTHER_SERVER` is a build for another processor, or of an older commit.

@@ -417,6 +417,7 @@ fn a_start_removes_only_the_temporary_files_of_killed_servers() {
         (&format!("temp-{}.rdb", std::process::id()), b"REDIS", true),
         ("temp-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
         ("temp-backup-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
+        ("temp-backup-20261231.rdb", b"REDIS", true),
         ("temp-mine.rdb", b"REDIS", true),
     ];
     for (name, content, _) in files {
