@@ -274,7 +274,8 @@ impl Machine {
         let now = self.facts.now;
         // Once the replicas have another primary, this one must look up to be demoted.
         let is_followed = self.peers.values().any(|peer| self.is_recent(peer.followed_at));
-        if self.has_failed_catch_up && !self.is_loading && is_followed {
+        let lacks_source = self.is_diverged && self.catch_up_source().is_none();
+        if (self.has_failed_catch_up || lacks_source) && !self.is_loading && is_followed {
             return;
         }
 

@@ -398,8 +398,14 @@ impl World {
     fn recover(&mut self) -> Verdict {
         self.blocked.clear();
         self.stalled.clear();
-        let primary = self.below(self.nodes.len());
-        for _ in 0..STEPS {
+        let mut primary = self.below(self.nodes.len());
+        for step in 1..=STEPS {
+            // The electors replace only a diverged primary. Any other must recover by itself.
+            let machine = self.machine(primary);
+            if step % 500 == 0 && machine.is_diverged() && machine.is_cut_off() {
+                primary = (primary + 1) % self.nodes.len();
+            }
+
             self.elect(primary);
             self.step()?;
             if self.machine(primary).is_complete() {
