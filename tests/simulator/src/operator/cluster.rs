@@ -72,6 +72,15 @@ pub(super) fn attach(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> 
     tell(run, replica, &format!("CLUSTER REPLICATE {id}"))
 }
 
+/// A replica that takes over from a primary without slots stays such a primary. No operator wants that.
+pub(super) fn force_failover(run: &Run, replica: NodeId, dice: &mut Dice) -> Result<()> {
+    let members = view(run, replica)?;
+    let primary = members.iter().find(|it| it.id == members[replica].primary);
+    ensure!(primary.is_some_and(|it| !it.slots.is_empty()), "its primary has no slots");
+
+    tell(run, replica, dice.pick(&["CLUSTER FAILOVER FORCE", "CLUSTER FAILOVER TAKEOVER"]))
+}
+
 pub(super) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
     let shards = run.plan.shards;
     for node in run.plan.server_nodes() {

@@ -141,9 +141,7 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<(
         (Order::MoveSlot, _) => cluster::move_slots(run, primary?, dice),
         (Order::MoveKeys, _) => cluster::move_keys(run, primary?, dice),
         (Order::HandOver, Topology::Cluster) => tell(run, replica?, "CLUSTER FAILOVER"),
-        (Order::Force, Topology::Cluster) => {
-            tell(run, replica?, dice.pick(&["CLUSTER FAILOVER FORCE", "CLUSTER FAILOVER TAKEOVER"]))
-        }
+        (Order::Force, Topology::Cluster) => cluster::force_failover(run, replica?, dice),
         (_, Topology::Cluster) => cluster::attach(run, replica?, primary?),
         (Order::HandOver, Topology::Sentinel) => {
             tell(run, sentinel, &format!("SENTINEL FAILOVER {SERVICE} COORDINATED"))
