@@ -70,5 +70,5 @@ fn memory_that_cannot_be_measured_is_left_out() {
     let mut limit = std::process::Command::new("prlimit");
     limit.args(["--nofile=3:3", "--pid", &server.pid().to_string()]);
     assert!(limit.status().unwrap().success());
-    assert_eq!(has_figures(), [false; 2]);
+    wait_until("the cached figures have expired", || has_figures() == [false; 2]);
 }
