@@ -55,7 +55,8 @@ fn remove_where(dir: &Path, mut is_left: impl FnMut(&str, &Path) -> io::Result<b
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
         Err(error) => {
-            let (dir, why) = (dir.display(), reason(&error));
+            let dir = dir.display();
+            let why = reason(&error);
             return log::notice(&format!("Cannot look for old temporary files in {dir}: {why}"));
         }
     };
