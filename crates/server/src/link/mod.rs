@@ -1,6 +1,7 @@
 //! Links to other servers, each driven by a thread of its own.
 //!
 //! - [`replica`]: to the primary that this server follows;
+//! - [`connection`]: one connection to that primary, which ends with an [`error`];
 //! - [`safety_copy`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`group`]: to the other nodes of a synchronous group;
@@ -11,6 +12,8 @@
 //! - [`pseudo_client`]: a link's entry in CLIENT LIST;
 //! - [`role`]: the primary at the start.
 
+mod connection;
+mod error;
 pub(crate) mod export;
 pub(crate) mod gather;
 pub(crate) mod group;

@@ -40,7 +40,8 @@ use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
 use ochre_replication::lineage::Point;
 
-use super::replica::{LinkError, PrimaryConnection};
+use super::connection::PrimaryConnection;
+use super::error::LinkError;
 use crate::persist::aof::directory;
 use crate::persist::load::{
     self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, TempKeyspace, load_functions,
