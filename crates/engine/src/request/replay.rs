@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::parallel::ParallelApply;
 use crate::request::replayed::allow_all;
+use crate::request::script::local;
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
 use crate::worker::{Source, Worker};
@@ -93,6 +94,13 @@ impl Replay {
             Some(text) => Err(ReplyError::new(text)),
             None => Ok(()),
         }
+    }
+
+    /// Runs the source of a function library without storing it. Fails as FUNCTION LOAD would.
+    pub fn check_library(&mut self, source: &[u8]) -> Result<(), ReplyError> {
+        let Self { engine, worker, session, out, .. } = self;
+        let cx = &mut Context { engine, worker, session, out, held: None };
+        local::with(cx, |local, _| local.load(source).map(drop))
     }
 
     /// The database that is selected.

@@ -40,7 +40,7 @@ use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
 use ochre_replication::lineage::Point;
 
-use super::connection::PrimaryConnection;
+use super::connection::{LinkContext, PrimaryConnection};
 use super::error::LinkError;
 use crate::persist::aof::directory;
 use crate::persist::load::{
@@ -102,7 +102,7 @@ fn load_diskless(
     while !is_complete && ready.len() < header_size(&ready) {
         is_complete = connection.read_snapshot(&mut ready)?;
     }
-    load::check_format(engine, &ready[..]).map_err(LinkError::NoSnapshot)?;
+    check_format(connection.context, &ready[..])?;
 
     let origin = Origin::read(&ready[..]);
     let from = Payload::Link { ready, at: 0, is_complete };
@@ -201,7 +201,7 @@ fn to_file(
     while !is_complete && part.len() < CHECKED {
         is_complete = connection.read_snapshot(&mut part)?;
     }
-    load::check_format(connection.context.engine, &part[..]).map_err(LinkError::NoSnapshot)?;
+    check_format(connection.context, &part[..])?;
     let has_unknown_version = load::has_unknown_version(&part);
 
     file.write_all(&part)?;
@@ -220,11 +220,16 @@ fn to_file(
 
 /// Looks for unknown types in a whole file, while the old data is still served.
 fn check_file(connection: &mut PrimaryConnection<'_>, file: File) -> Result<(), LinkError> {
-    let engine = connection.context.engine;
+    let context = connection.context;
     let mut source = Source { connection, from: Payload::File(file), failure: None };
 
-    load::check_format(engine, &mut source).map_err(LinkError::NoSnapshot)?;
+    check_format(context, &mut source)?;
     source.failure.map_or(Ok(()), Err)
+}
+
+fn check_format(context: &LinkContext, rdb: impl Read) -> Result<(), LinkError> {
+    let now = context.services.clock.now();
+    load::check_format(context.engine, now, rdb).map_err(LinkError::NoSnapshot)
 }
 
 /// The source of the RDB bytes.

@@ -2,8 +2,11 @@
 
 use std::io::Read;
 
+use ochre_base::clock::Now;
 use ochre_command::module::AUX_PREFIX;
 use ochre_engine::engine::Engine;
+use ochre_engine::request::replay::Replay;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_rdb::{Item, LoadError, Piece, RdbReader, ReadOptions};
 use ochre_replication::group::Membership;
 use ochre_types::module::{ModuleAux, Part};
@@ -16,9 +19,13 @@ pub(crate) fn has_unknown_version(start: &[u8]) -> bool {
     RdbReader::new(start, ReadOptions::default()).is_ok_and(|it| !it.is_known_version())
 }
 
-/// Fails if an RDB, or the start of one, has an unknown type, membership or index definition.
-/// Damage and an early end are left to the load.
-pub(crate) fn check_format(engine: &Engine, read: impl Read) -> Result<(), RdbError> {
+/// Fails if an RDB, or the start of one, has an unknown type, membership or index definition, or a
+/// function library that does not load. Damage and an early end are left to the load.
+pub(crate) fn check_format(
+    engine: &'static Engine,
+    now: Now,
+    read: impl Read,
+) -> Result<(), RdbError> {
     let mut reader = match RdbReader::new(read, ReadOptions::default()) {
         Ok(reader) => reader,
         Err(error) => return refuse_if_unknown(error),
@@ -29,6 +36,7 @@ pub(crate) fn check_format(engine: &Engine, read: impl Read) -> Result<(), RdbEr
         match reader.next_piece(&mut record) {
             Ok(Piece::Item(Item::End)) => return Ok(()),
             Ok(Piece::Item(Item::Aux { name, value })) => check_field(engine, &name, &value)?,
+            Ok(Piece::Item(Item::Function(source))) => check_library(engine, now, &source)?,
             Ok(_) => record.clear(),
             Err(error) => return refuse_if_unknown(error),
         }
@@ -50,12 +58,19 @@ fn check_field(engine: &Engine, name: &[u8], value: &[u8]) -> Result<(), RdbErro
     if name == MEMBERSHIP_FIELD {
         return check_membership(value);
     }
-    if !name.starts_with(AUX_PREFIX.as_bytes()) {
+    if !name.starts_with(AUX_PREFIX.as_bytes()) || engine.settings().skips_unknown_modules {
         return Ok(());
     }
 
-    let may_skip = engine.settings().skips_unknown_modules;
-    check_definitions(engine, &[definition(name, value)], may_skip).map_err(RdbError::Definitions)
+    check_definitions(engine, &[definition(name, value)], false).map_err(RdbError::Definitions)
+}
+
+pub(super) fn check_library(
+    engine: &'static Engine,
+    now: Now,
+    source: &[u8],
+) -> Result<(), RdbError> {
+    Replay::new(engine, LazyFree::inline(), now).check_library(source).map_err(RdbError::Library)
 }
 
 pub(super) fn check_membership(text: &[u8]) -> Result<(), RdbError> {

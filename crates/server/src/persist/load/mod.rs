@@ -325,7 +325,10 @@ where
                 batch = Batch::new(db);
             }
             Piece::Item(Item::Function(source)) => match decoder.destination.aside {
-                Some(aside) => aside.keep_function(source),
+                Some(aside) => {
+                    format::check_library(engine, options.now, &source)?;
+                    aside.keep_function(source);
+                }
                 None => load_functions(engine, options.now, &source)?,
             },
             Piece::Item(Item::Aux { name, .. }) if name == NATIVE_FIELD => {

@@ -100,9 +100,10 @@ fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
 }
 
 /// A replica that has loaded the key `k`, and is then sent `snapshot`.
-fn resynchronize(snapshot: &[u8], complaint: &str) -> Server {
+fn resynchronize(diskless_load: &str, snapshot: &[u8], complaint: &str) -> Server {
     let (listener, port) = primary();
-    let replica = Server::ochre(&[&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat());
+    let options = ["--repl-diskless-load", diskless_load, "--replicaof", "127.0.0.1", &port];
+    let replica = Server::ochre(&[&NO_PASSWORD[..], &options].concat());
     let link = serve(&listener, &rdb("0012", STRING));
     await_link(&mut replica.client());
     drop(link);
@@ -115,19 +116,26 @@ fn resynchronize(snapshot: &[u8], complaint: &str) -> Server {
 #[test]
 fn a_replica_keeps_its_data_if_a_snapshot_has_a_newer_format() {
     let large = [&b"\0\x01l\x80\0\x40\0\0"[..], &vec![b'x'; 4 << 20]].concat();
-    for (snapshot, complaint) in [
-        (rdb("0099", &[&large, NEW_TYPE].concat()), "unknown type or opcode 99"),
-        (rdb("0012", b"\xfa\x10ochre-membership\x03new"), "a newer version"),
-        (rdb("0012", b"\xfa\x13ochre-module-search\x03new"), "definitions cannot be loaded"),
+    let library = b"\xf5\x12#!lua name=l\nnew()";
+    for (diskless_load, snapshot, complaint) in [
+        ("disabled", rdb("0012", library), "Error registering functions"),
+        ("swapdb", rdb("0012", &[&large[..], library].concat()), "Error registering functions"),
+        ("disabled", rdb("0099", &[&large, NEW_TYPE].concat()), "unknown type or opcode 99"),
+        ("disabled", rdb("0012", b"\xfa\x10ochre-membership\x03new"), "a newer version"),
+        (
+            "disabled",
+            rdb("0012", b"\xfa\x13ochre-module-search\x03new"),
+            "definitions cannot be loaded",
+        ),
     ] {
-        let replica = resynchronize(&snapshot, complaint);
+        let replica = resynchronize(diskless_load, &snapshot, complaint);
         assert_eq!(replica.client().shown("KEYS *"), r#"["k"]"#, "{complaint}");
     }
 }
 
 #[test]
 fn a_replica_that_a_failed_load_has_emptied_is_promoted_last() {
-    let replica = resynchronize(&rdb("0012", &STRING.repeat(2)), "duplicated key");
+    let replica = resynchronize("disabled", &rdb("0012", &STRING.repeat(2)), "duplicated key");
     assert_eq!(replica.client().info("replication", "slave_priority"), i32::MAX.to_string());
 }
 
