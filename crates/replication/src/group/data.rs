@@ -141,6 +141,11 @@ impl Machine {
         true
     }
 
+    /// Records that this node cannot read a snapshot. A primary then looks down, so that another is elected.
+    pub fn note_unreadable_snapshot(&mut self) {
+        self.has_failed_catch_up = self.facts.is_primary;
+    }
+
     /// Ends a full synchronization. After a complete one, the caller has adopted its membership.
     pub fn end_load(&mut self, is_complete: bool) {
         self.is_loading = false;

@@ -138,7 +138,7 @@ pub struct Machine {
     is_loading: bool,
     /// See [`Machine::diverge`].
     is_diverged: bool,
-    /// This primary has dropped its data for a snapshot, and could not load that.
+    /// This primary could not load the snapshot of its catch-up.
     has_failed_catch_up: bool,
     /// See [`Summary::has_started_diverged`].
     has_started_diverged: bool,

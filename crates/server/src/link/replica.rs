@@ -25,6 +25,7 @@ use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::Stream;
 use ochre_os::net::{Socket, resolve};
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
+use ochre_replication::group::Machine;
 use ochre_replication::lineage::Lineage;
 use ochre_replication::link::{Failure, ReplicaHandshake};
 
@@ -123,12 +124,15 @@ impl LinkThread {
 
         self.log_disconnect(error, was_linked, pause);
 
-        // Some errors settle a running FAILOVER, or call for a new attempt at once.
+        // Some errors settle a running FAILOVER or catch-up, or call for a new attempt at once.
         match error {
             // The link broke before the target's earlier reply.
             LinkError::Failed(Failure::AlreadyPrimary) => failover::complete(engine, self.version),
             // The target has taken over, and is still a candidate.
             LinkError::Failed(Failure::NoLeader) => failover::complete(engine, self.version),
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => {
+                group::with(engine, Machine::note_unreadable_snapshot);
+            }
             LinkError::NewId => engine.primary_link.retry_now(),
             LinkError::Failed(Failure::Refused(why)) => {
                 failover::refused(engine, self.version, why);

@@ -88,6 +88,27 @@ fn an_empty_primary_that_cannot_load_the_data_looks_down() {
 }
 
 #[test]
+fn a_candidate_that_cannot_read_the_snapshot_of_its_catch_up_looks_down() {
+    simulate!();
+    let mut nodes = group(&[]);
+    nodes[2].ok("CONFIG SET compat valkey-9");
+    let library = "#!lua name=new
+        if redis.REDIS_VERSION_NUM < 0x080000 then unknown() end
+        redis.register_function('f', function() end)";
+    assert_eq!(nodes[0].server.client().cmd(&["FUNCTION", "LOAD", library]).error(), None);
+    eventually("it is refused", || nodes[2].server.log().contains("snapshot cannot be loaded"));
+
+    nodes[0].server.kill();
+    nodes[2].ok("REPLICAOF NO ONE");
+    follow(&mut nodes[1].server.client(), &nodes[2].server);
+
+    let mut sentinel = nodes[2].server.client();
+    assert_eq!(sentinel.shown("CLIENT SETNAME sentinel-1-cmd"), "OK");
+    sleep(Duration::from_secs(30));
+    assert!(sentinel.shown("PING").contains("NOSYNCREPLICAS"));
+}
+
+#[test]
 fn members_that_cannot_replay_their_own_files_keep_their_ids() {
     simulate!();
     let mut nodes = group(&ALWAYS);
