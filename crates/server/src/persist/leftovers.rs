@@ -4,8 +4,8 @@
 //! Several servers may share a directory. So a file stays while the process in its name exists, or
 //! while it is locked. Ochre locks a file that it writes, which also shows in other containers.
 //!
-//! A complete snapshot that was not renamed may be the best copy of the data. It stays until an AOF
-//! has loaded. A file that the settings name always stays.
+//! A complete snapshot that was not renamed may be the best copy of the data. It stays until a
+//! current AOF has loaded. A file that the settings name always stays.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use ochre_disk::{self as disk, File};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use super::aof::directory::Directory;
+use super::aof::directory::{self, Directory};
 use super::identity;
 use crate::process::{log, reason};
 
@@ -105,7 +105,7 @@ fn is_left_snapshot(
         return Ok(true);
     }
 
-    if settings.append_only && disk::metadata(&Directory::of(settings).manifest_path()).is_ok() {
+    if settings.append_only && directory::is_current(settings)? {
         complete.push(path.to_owned());
     } else {
         log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));

@@ -197,6 +197,12 @@ pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
     directory.commit(manifest)
 }
 
+/// Whether an AOF exists, and [`outdate`] has not marked it.
+pub(crate) fn is_current(settings: &Settings) -> io::Result<bool> {
+    let manifest = Directory::of(settings).stored_manifest()?;
+    Ok(manifest.is_some_and(|manifest| manifest.outdated_at.is_none()))
+}
+
 /// Reads and parses a manifest file.
 pub(super) fn read_manifest(path: &Path) -> Result<Manifest, ManifestError> {
     let text = disk::read_text(path)?;

@@ -155,6 +155,17 @@ fn a_complete_leftover_goes_once_the_aof_has_loaded() {
     wait_until("it is removed", || !dir.join("temp-9999999.rdb").exists());
 }
 
+#[test]
+fn a_complete_leftover_stays_beside_an_outdated_aof() {
+    let dir = fixture();
+    assert_eq!(dir.server(&[]).client().shown("SAVE"), "OK");
+    fs::copy(dir.join("dump.rdb"), dir.join("temp-9999999.rdb")).unwrap();
+
+    let server = dir.server(&["--appendonly", "yes"]);
+    wait_until("it has loaded", || server.log().contains("Ready to accept"));
+    assert!(dir.join("temp-9999999.rdb").exists());
+}
+
 /// `OCHRE_OTHER_SERVER` is a build for another processor, or of an older commit.
 #[test]
 #[ignore = "the steps `arm` and `upgrade` run it"]
