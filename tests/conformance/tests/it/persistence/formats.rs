@@ -158,7 +158,11 @@ fn a_complete_leftover_goes_once_the_aof_has_loaded() {
 #[test]
 fn a_complete_leftover_stays_beside_an_outdated_aof() {
     let dir = fixture();
-    assert_eq!(dir.server(&[]).client().shown("SAVE"), "OK");
+    let mut server = dir.server(&["--appendonly", "yes"]);
+    for line in ["CONFIG SET appendonly no", "SET k v", "SAVE"] {
+        assert_eq!(server.client().shown(line), "OK");
+    }
+    server.kill();
     fs::copy(dir.join("dump.rdb"), dir.join("temp-9999999.rdb")).unwrap();
 
     let server = dir.server(&["--appendonly", "yes"]);
