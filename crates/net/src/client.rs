@@ -74,6 +74,25 @@ impl Stream {
             poll()?;
         }
     }
+
+    /// Sends a part of `out`, and removes that part. Returns true once all is sent. The socket's
+    /// timeout ends the call, but loses nothing.
+    pub fn send_some(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+        let taken = match self {
+            Self::Tcp(_) | Self::Unix(_) => self.socket().write(out),
+            Self::Tls(tls) => tls.queue(out),
+        };
+        let sent = taken.and_then(|bytes| {
+            out.drain(..bytes);
+            self.flush()
+        });
+
+        match sent {
+            Ok(()) => Ok(out.is_empty()),
+            Err(error) if is_silence(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 impl AsFd for Stream {
@@ -107,7 +126,7 @@ impl Write for Stream {
     }
 }
 
-/// Whether a read has only timed out, or was interrupted by a signal.
+/// Whether a read or write has only timed out, or was interrupted by a signal.
 pub fn is_silence(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     matches!(error.kind(), WouldBlock | TimedOut | Interrupted)

@@ -1,8 +1,8 @@
 //! One connection of a replica to its primary.
 //!
 //! It runs the handshake ([`ochre_replication::link`]), receives a snapshot ([`super::transfer`])
-//! and applies the stream. Reads block for at most [`TIMEOUT`], so timers and requests are checked
-//! several times a second.
+//! and applies the stream. Reads and writes block for at most [`TIMEOUT`], so timers and requests
+//! are checked several times a second.
 //!
 //! **Keeping up.** A batch has the bytes that have arrived, up to about [`READ_SIZE`]. Further data
 //! waits in the kernel's buffer. A small batch runs on this thread, beside the loops that serve
@@ -15,7 +15,7 @@
 //! Failure: any error ends the connection. [`super::replica`] opens the next one.
 
 use std::convert::Infallible;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,7 +42,7 @@ use super::safety_copy::SafetyCopy;
 use super::{Services, transfer};
 use crate::process::log;
 
-/// Read timeout, after which timers and requests are checked.
+/// The timeout of a read or write, after which timers and requests are checked.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(100);
 /// The shortest silence after which a link of a group is opened again, in milliseconds.
 const GROUP_SILENCE_MS: i64 = 3000;
@@ -236,10 +236,19 @@ impl<'w> PrimaryConnection<'w> {
         self.send()
     }
 
+    /// Sends the output. Waits up to `repl-timeout` for a primary that does not read.
     fn send(&mut self) -> Result<(), LinkError> {
-        if !self.out.is_empty() {
-            self.stream.write_all(&self.out)?;
-            self.out.clear();
+        if self.out.is_empty() {
+            return Ok(());
+        }
+
+        let began_ms = self.now_ms();
+        while !self.stream.send_some(&mut self.out)? {
+            self.check()?;
+            self.check_silence()?;
+            if self.now_ms() - began_ms > self.context.engine.settings().repl_timeout_ms {
+                return Err(LinkError::Io(io::ErrorKind::TimedOut.into()));
+            }
         }
         Ok(())
     }

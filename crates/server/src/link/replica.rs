@@ -347,8 +347,7 @@ fn connect(
 }
 
 fn configure_socket(tcp: &Socket, settings: &Settings) -> io::Result<()> {
-    let write_timeout_ms = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
     tcp.set_nodelay(settings.repl_no_delay)?;
     tcp.set_read_timeout(Some(TIMEOUT))?;
-    tcp.set_write_timeout(Some(Duration::from_millis(write_timeout_ms)))
+    tcp.set_write_timeout(Some(TIMEOUT))
 }

@@ -103,6 +103,12 @@ impl TlsClient {
         Ok(!self.tls.is_handshaking())
     }
 
+    /// Encrypts a part of `bytes`, and returns its length. A flush sends it, and may be repeated
+    /// after a timeout.
+    pub(crate) fn queue(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.tls.writer().write(bytes)
+    }
+
     /// Sends all pending TLS records.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
@@ -184,7 +190,7 @@ impl Read for TlsClient {
 impl Write for TlsClient {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.send()?;
-        let taken = self.tls.writer().write(bytes)?;
+        let taken = self.queue(bytes)?;
         self.send()?;
         Ok(taken)
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustls::{ServerConnection, StreamOwned};
 
 use super::*;
+use crate::client::Stream;
 use crate::tls::options::{Options, Verify};
 use crate::tls::testing::{Authority, Dir};
 use crate::tls::{Acceptor, ConfigError};
@@ -87,6 +88,42 @@ fn large_and_small_messages_arrive_in_both_directions() {
         let (got, ack) = with_server(&acceptor, &connector, serve, ask);
         assert!(got == sent && &ack == b"ack");
     }
+}
+
+#[test]
+fn a_send_that_times_out_neither_loses_nor_repeats_bytes() {
+    let Files { dir: _dir, options, .. } = files("full");
+    let acceptor = Acceptor::new(&options).unwrap().made;
+    let connector = Connector::new(&options).unwrap().made;
+    let (go, wait) = std::sync::mpsc::channel();
+    let serve = move |mut served: Served| {
+        served.conn.complete_io(&mut served.sock).unwrap();
+        let mut got = vec![0; wait.recv().unwrap()];
+        served.read_exact(&mut got).unwrap();
+        served.write_all(b"ack").unwrap();
+        got
+    };
+
+    let mut sent = Vec::new();
+    let ask = |mut client: TlsClient| {
+        shake(&mut client).unwrap();
+        client.tcp().set_write_timeout(Some(Duration::from_millis(5))).unwrap();
+        let mut stream = Stream::Tls(Box::new(client));
+
+        let mut out = Vec::new();
+        let mut timeouts = 0;
+        while timeouts < 20 {
+            let part = sent.len().to_le_bytes().repeat(1000);
+            sent.extend_from_slice(&part);
+            out.extend_from_slice(&part);
+            timeouts += usize::from(!stream.send_some(&mut out).unwrap());
+        }
+
+        go.send(sent.len()).unwrap();
+        while !stream.send_some(&mut out).unwrap() {}
+        stream.read_exact(&mut [0; 3]).unwrap();
+    };
+    assert!(with_server(&acceptor, &connector, serve, ask) == sent);
 }
 
 /// A timeout loses no data, during or after the handshake.

@@ -139,6 +139,24 @@ fn a_replica_that_a_failed_load_has_emptied_is_promoted_last() {
     assert_eq!(replica.client().info("replication", "slave_priority"), i32::MAX.to_string());
 }
 
+/// A long password fills the socket, as unread acknowledgements do after a while.
+#[test]
+fn a_replica_leaves_a_primary_that_does_not_read() {
+    let (listener, port) = primary();
+    let replica = Server::ochre(&[&NO_PASSWORD[..], &["--repl-timeout", "3600"]].concat());
+    let mut client = replica.client();
+    assert_eq!(client.cmd(&["CONFIG", "SET", "masterauth", &"x".repeat(16 << 20)]).error(), None);
+    assert_eq!(client.cmd(&["REPLICAOF", "127.0.0.1", &port]).error(), None);
+
+    let (mut link, _) = listener.accept().unwrap();
+    link.write_all(b"+PONG\r\n").unwrap();
+    link.read_exact(&mut [0; 1000]).unwrap();
+
+    let (_next, port) = primary();
+    assert_eq!(client.cmd(&["REPLICAOF", "127.0.0.1", &port]).error(), None);
+    await_log(&replica, &format!("Connecting to MASTER 127.0.0.1:{port}"));
+}
+
 /// The offset of the next acknowledgement that follows a GETACK.
 fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) -> usize {
     let request = command("REPLCONF GETACK *");
