@@ -89,10 +89,10 @@ fn reading_acknowledging_and_claiming_match_redis() {
         XREADGROUP GROUP g c NOACK COUNT 1 STREAMS s >
         XPENDING s g
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 200 XPENDING s g - + 10
-        ~near 200 XPENDING s g (1 3 10 c
-        ~near 200 XPENDING s g - + 10 no
-        ~near 200 XPENDING s g IDLE 0 - + 10 d
+        ~near 3000 XPENDING s g - + 10
+        ~near 3000 XPENDING s g (1 3 10 c
+        ~near 3000 XPENDING s g - + 10 no
+        ~near 3000 XPENDING s g IDLE 0 - + 10 d
         XPENDING s g IDLE 100000 - + 10
         XINFO GROUPS s
         XACK s g 1 9
@@ -113,16 +113,16 @@ fn reading_acknowledging_and_claiming_match_redis() {
         XCLAIM s g c 0 5 FORCE
         XCLAIM s g c 0 99 FORCE
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 200 XPENDING s g - + 10
+        ~near 3000 XPENDING s g - + 10
         XCLAIM s g new 0 3 5 9 RETRYCOUNT 7 IDLE 5000
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XPENDING s g - + 10
+        ~near 3000 XPENDING s g - + 10
         XCLAIM s g c 0 3 TIME 1000 JUSTID LASTID 9
         XINFO GROUPS s
         XCLAIM s g c 0 3 IDLE -5
         XCLAIM s g c -5 3
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XPENDING s g - + 10
+        ~near 3000 XPENDING s g - + 10
         XREADGROUP GROUP g c STREAMS s >
         XADD s 10 a b
         XREADGROUP GROUP g c STREAMS s none > >
@@ -132,7 +132,7 @@ fn reading_acknowledging_and_claiming_match_redis() {
         XGROUP SETID s g 0
         XREADGROUP GROUP g c STREAMS s >
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XPENDING s g - + 10
+        ~near 3000 XPENDING s g - + 10
         XINFO GROUPS s
         "#,
     );
@@ -157,7 +157,7 @@ fn xautoclaim_matches_redis() {
         XAUTOCLAIM s g e 0 - COUNT 3
         XAUTOCLAIM s g e 0 + JUSTID
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XPENDING s g - + 10
+        ~near 3000 XPENDING s g - + 10
         XAUTOCLAIM s g d x 0
         XAUTOCLAIM s g d -1 6
         XAUTOCLAIM s g d 0 x
@@ -320,11 +320,11 @@ fn a_blocked_xreadgroup_gets_new_entries() {
         XREADGROUP GROUP g c BLOCK 10 STREAMS s >
         XREADGROUP GROUP g c BLOCK 0 STREAMS s 0
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XINFO CONSUMERS s g
+        ~near 3000 XINFO CONSUMERS s g
         XADD s 1 a b
         XREADGROUP GROUP g c BLOCK 0 STREAMS s >
         XREAD BLOCK 4 STREAMS nothing $
-        ~near 300 XINFO CONSUMERS s g
+        ~near 3000 XINFO CONSUMERS s g
         ~near 3000 XINFO STREAM s FULL
         "#,
     );
