@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::clock::{Millis, Now};
-use ochre_base::slot::stretch;
+use ochre_base::slot::{SLOTS, stretch};
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, ShardChange, View};
 use ochre_command::Key;
@@ -276,11 +276,25 @@ pub fn drop_foreign_keys(engine: &Engine) {
 pub fn foreign_slots(engine: &Engine) -> Vec<u16> {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let Some(view) = view.filter(|view| !view.me().is_replica) else { return Vec::new() };
-    let has_keys = |&slot: &u16| {
-        let is_used = |shard: &mut Shard| shard.views().any(|view| view.slot_len(slot) > 0);
-        stretch(slot).is_some_and(|at| engine.shards.visit(engine.shards.of(at.hash), is_used))
-    };
-    view.elsewhere.iter().filter(has_keys).collect()
+    view.elsewhere.iter().filter(|slot| has_keys(engine, *slot)).collect()
+}
+
+/// Marks a replica's loaded data as unrelated if all its keys belong to other shards. The replica has
+/// changed shards since it wrote its files, so their offset must not win an election.
+pub fn note_foreign_data(engine: &Engine) {
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    let Some(view) = view.filter(|view| view.me().is_replica) else { return };
+
+    let mut used = (0..SLOTS as u16).filter(|slot| has_keys(engine, *slot)).peekable();
+    if used.peek().is_some() && used.all(|slot| view.elsewhere.contains(slot)) {
+        engine.host.log("All loaded keys belong to other shards. They do not count in a failover.");
+        engine.primary_link.forget_data();
+    }
+}
+
+fn has_keys(engine: &Engine, slot: u16) -> bool {
+    let is_used = |shard: &mut Shard| shard.views().any(|view| view.slot_len(slot) > 0);
+    stretch(slot).is_some_and(|at| engine.shards.visit(engine.shards.of(at.hash), is_used))
 }
 
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.

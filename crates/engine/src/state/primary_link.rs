@@ -233,7 +233,7 @@ impl PrimaryLink {
         self.changed.notify_all();
     }
 
-    /// Records that the data was dropped.
+    /// Records that the data was dropped, or belongs to another shard.
     pub(crate) fn forget_data(&self) {
         let mut view = self.view.lock();
         view.freshness = Freshness::Unrelated;

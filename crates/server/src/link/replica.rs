@@ -194,6 +194,7 @@ impl LinkThread {
         is_electable
             && settings.restart_protection
             && self.follower.has_its_data()
+            && engine.primary_link.view().freshness != Freshness::Unrelated
             && self.resumable == Some(true)
             && engine.primary_link.divergence().is_none()
     }

@@ -13,7 +13,7 @@ use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_disk as disk;
 use ochre_engine::actions::{acl, membership};
-use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots};
+use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots, note_foreign_data};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -401,6 +401,7 @@ impl Running {
     fn start_serving(&mut self, node: Option<(Driver, NodeData)>) -> anyhow::Result<()> {
         let engine = self.engine;
         let shared = self.shared;
+        note_foreign_data(engine);
         link::start(engine, shared.link_services())?;
         if let Some((driver, data)) = node {
             drop_foreign_keys(engine);

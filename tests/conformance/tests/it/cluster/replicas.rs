@@ -275,3 +275,24 @@ fn keys_that_expire_on_a_yielding_primary_do_not_block_the_election() {
     let read = || cluster.0[3].client().shown("GET {hello}precious");
     eventually("the successor serves the last write", || read() == "\"1\"");
 }
+
+/// Nodes 3 and 4 begin as the replicas of nodes 0 and 1. Node 4 has the higher offset.
+#[test]
+fn a_replica_that_restarts_with_the_files_of_its_old_shard_does_not_take_over() {
+    simulate!();
+    let mut cluster = Cluster::start(&[&Ochre; 5], 3);
+    cluster.up().for_each(|node| node.ok("CONFIG SET cluster-node-timeout 60000"));
+    let ids = cluster.ids();
+    write_confirmed(&cluster.0[0], "{hello}a");
+    write_confirmed(&cluster.0[1], &"{c}".repeat(1000));
+    cluster.0[4].ok("SAVE");
+
+    cluster.0[0].kill();
+    cluster.0[4].ok(&format!("CLUSTER REPLICATE {}", ids[0]));
+    sleep(Duration::from_secs(1));
+    cluster.0[4].restart();
+    cluster.0[0].restart();
+
+    cluster.taken_over(&ids[0], &ids[3]);
+    eventually("it serves", || cluster.0[3].client().shown("GET {hello}a") == "\"1\"");
+}
