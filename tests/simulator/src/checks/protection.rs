@@ -38,11 +38,29 @@ fn primary_of<'a>(history: &'a History, replica: &Life, time: Duration) -> Optio
     (primary.span.start < asked).then_some(primary)
 }
 
+/// The journals of `data` whose slots `owner` claims.
+fn claimed_part(data: &State, owner: &State) -> State {
+    let mut part = data.clone();
+    for (journal, last) in part.last.iter_mut().enumerate() {
+        if !owner.claims[journal] {
+            *last = crate::journals::EMPTY;
+        }
+    }
+    part
+}
+
+/// The data with which a primary has started, without the keys of other shards, which it deletes.
+fn loaded_data(primary: &Life, time: Duration) -> Option<State> {
+    Some(claimed_part(primary.states.first()?, primary.state_at(time)?))
+}
+
 /// Checks that a replica waits for a failover only if it is ahead of its primary, and that the
 /// primary then refuses writes.
 fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut Verdict) {
     let Some(primary) = primary_of(history, replica, time) else { return };
-    let Some((own, theirs)) = replica.state_at(time).zip(primary.states.first()) else { return };
+    let Some((own, theirs)) = replica.state_at(time).zip(loaded_data(primary, time)) else {
+        return;
+    };
     // The commands after the last checksum count as writes since the start.
     if primary.events(is!(Trace::AofTailUnchecked)).next().is_some() {
         return;
@@ -50,7 +68,7 @@ fn check_hold(history: &History, replica: &Life, time: Duration, verdict: &mut V
     let journals = &history.journals;
     let node = replica.node;
     if let Some(entry) =
-        history.missing(own, theirs).filter(|it| journals.entries[*it].sent < primary.span.start)
+        history.missing(own, &theirs).filter(|it| journals.entries[*it].sent < primary.span.start)
     {
         let text = format!("node {node} keeps its data, but lacks {}", journals.describe(entry));
         verdict.broken("hold", time, text);
@@ -131,7 +149,7 @@ fn due_with_sentinels(history: &History, time: Duration) -> Option<Duration> {
 /// Checks that the successor of a healthy primary that steps down at `time` has no less data than
 /// that primary had loaded.
 fn check_successor(history: &History, primary: &Life, time: Duration, verdict: &mut Verdict) {
-    let loaded = &primary.states[0];
+    let Some(loaded) = &loaded_data(primary, time) else { return };
     for life in &history.lives {
         for [old, new] in life.states.array_windows() {
             let is_promotion = old.role == Role::Replica
@@ -188,16 +206,11 @@ fn check_replacement(
         // It may have left the shard and come back.
         return;
     }
-    let mut old = old.clone();
     let Some(theirs) = primary.state_at(time) else { return };
     if new.role == Role::Loading {
         return;
     }
-    for (journal, last) in old.last.iter_mut().enumerate() {
-        if !theirs.claims[journal] {
-            *last = crate::journals::EMPTY;
-        }
-    }
+    let old = claimed_part(old, theirs);
     let Some(entry) = history.missing(new, &old) else { return };
     let lost = history.journals.describe(entry);
     let node = life.node;
