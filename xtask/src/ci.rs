@@ -417,6 +417,8 @@ fn arm(tally: &mut Tally) -> Result<()> {
 
     let mut tests =
         platforms::cross(platforms::ARM, "test --workspace --lib --no-fail-fast --quiet");
+    // With all its cases, one property test takes minutes under the emulator.
+    tests.env("PROPTEST_CASES", "16");
     count_tests(tests.env("OCHRE_TIER", "first"), tally)
 }
 
