@@ -15,7 +15,7 @@ use crate::persist::load::tests::{Client, run as run_line, server};
 const COMMANDS: &[&str] = &[
     "SET K V",
     "SET K N PXAT T",
-    "SETEX K N V",
+    "SETEX K 100000000 V",
     "APPEND K V",
     "SETRANGE K N V",
     "INCRBY K N",
