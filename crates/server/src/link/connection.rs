@@ -1,8 +1,8 @@
 //! One connection of a replica to its primary.
 //!
-//! It runs the handshake ([`ochre_replication::link`]), receives a snapshot ([`super::transfer`])
-//! and applies the stream. Reads and writes block for at most [`TIMEOUT`], so timers and requests
-//! are checked several times a second.
+//! The link thread runs the handshake ([`ochre_replication::link`]), receives a snapshot
+//! ([`super::transfer`]) and applies the stream. Reads and writes block for at most [`TIMEOUT`], so
+//! timers and requests are checked several times a second.
 //!
 //! **Keeping up.** A batch has the bytes that have arrived, up to about [`READ_SIZE`]. Further data
 //! waits in the kernel's buffer. A small batch runs on this thread, beside the loops that serve
