@@ -61,6 +61,10 @@ fn info_has_the_sections_and_fields_of_redis_7() {
             ),
         }
     }
+
+    if !ochre_testkit::skip::has_from_linux("the CPU time of a thread") {
+        missing.retain(|field| !field.ends_with("_main_thread"));
+    }
     assert!(missing.is_empty(), "INFO lacks {missing:#?}");
 }
 
