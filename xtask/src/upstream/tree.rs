@@ -50,6 +50,8 @@ impl<'p> Tree<'p> {
         fs::create_dir_all(dir.join("src"))?;
         let mut tree = Self { part, dir, port, _reservation, disabled: 0 };
         succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.dir))?;
+        wait_after_sigstop(&tree.dir.join("tests"))?;
+
         // A build may replace the binary while the suite runs.
         let ochre = tree.dir.join("ochre-server");
         fs::copy(server, &ochre).with_context(|| server.display().to_string())?;
@@ -170,6 +172,14 @@ impl Drop for Tree<'_> {
             eprintln!("cannot remove {}: {error}", self.dir.display());
         }
     }
+}
+
+/// Makes the copied tests stop a process with `pause_process` from the suite's `util.tcl`, which waits
+/// for the effect. After a plain `kill`, other threads run until the main thread has taken the signal.
+fn wait_after_sigstop(tests: &Path) -> Result<()> {
+    let mut find = Command::new("find");
+    find.arg(tests).args(["-name", "*.tcl", "!", "-name", "util.tcl"]);
+    succeed(find.args(["-exec", "sed", "-i", "s/exec kill -SIGSTOP /pause_process /", "{}", "+"]))
 }
 
 /// Disables the named test in the copied suite.
