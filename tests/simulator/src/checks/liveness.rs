@@ -14,7 +14,7 @@ use ochre_os::thread;
 use crate::client::field;
 use crate::dice::Dice;
 use crate::heavy_load::BURST_BYTES;
-use crate::history::{NEVER, is};
+use crate::history::{Filter, NEVER, is};
 use crate::kubernetes::{BANDWIDTH_MIN, Kubernetes};
 use crate::operator::{self, groups};
 use crate::plan::Topology;
@@ -103,9 +103,15 @@ fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
     }
 
     let history = run.world.history();
-    let has_changed =
-        history.lives.iter().any(|it| it.emits(is!(Trace::Leading { .. }), began..NEVER));
+    let has_happened =
+        |event: Filter| history.lives.iter().any(|life| life.emits(event, began..NEVER));
+    let has_changed = has_happened(is!(Trace::Leading { .. }));
     ensure!(!has_changed, "a membership has changed while the core was chosen");
+
+    // The winner of a cluster's election becomes an elector, although it has reported as a replica.
+    let has_election = plan.topology == Topology::Cluster
+        && has_happened(is!(Trace::Voted { .. } | Trace::ReplicaElected { .. }));
+    ensure!(!has_election, "the cluster has held an election while the core was chosen");
 
     // A move waits for its partner, which a new group cannot replace.
     let created = history.lives.iter().flat_map(|life| life.events(is!(Trace::GroupCreated)));
