@@ -222,10 +222,17 @@ pub const fn class(size: usize) -> usize {
     size.next_multiple_of(1 << step)
 }
 
-/// Bytes that an allocation of `size` occupies. Above 32 KB jemalloc rounds to pages, not classes.
+/// Bytes in a page of jemalloc. For Linux on ARM, `.cargo/config.toml` sets them.
+const PAGE: usize = match (cfg!(target_arch = "aarch64"), cfg!(target_vendor = "apple")) {
+    (true, true) => 16 << 10,
+    (true, false) => 64 << 10,
+    (false, _) => 4 << 10,
+};
+
+/// Bytes that an allocation of `size` occupies. Above eight pages jemalloc rounds to pages, not classes.
 #[inline]
 pub const fn occupied(size: usize) -> usize {
-    if size > 32 << 10 { size.next_multiple_of(4096) } else { class(size) }
+    if size > 8 * PAGE { size.next_multiple_of(PAGE) } else { class(size) }
 }
 
 /// Bytes that eviction cannot free, such as a snapshot's copies or the replies of a client that does
