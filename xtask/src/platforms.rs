@@ -29,6 +29,7 @@ pub(crate) fn cross(target: &str, words: &str) -> Command {
 
     command.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     command.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", EMULATOR);
+    command.env("OCHRE_TEST_EMULATOR", EMULATOR);
     command
 }
 

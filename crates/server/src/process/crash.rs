@@ -66,8 +66,13 @@ mod tests {
 
     #[test]
     fn a_panic_is_reported_and_ends_the_process() {
+        // An emulated program needs the emulator for its child too.
+        let emulator = std::env::var("OCHRE_TEST_EMULATOR").unwrap_or_default();
+
         for (how, reported) in [("full", true), ("short", false)] {
-            let child = Command::new(std::env::current_exe().unwrap())
+            let child = Command::new("env")
+                .args(emulator.split_whitespace())
+                .arg(std::env::current_exe().unwrap())
                 .args(["--exact", "process::crash::tests::crashes_when_asked_to", "--nocapture"])
                 .env(CHILD, how)
                 .output()
