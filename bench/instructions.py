@@ -47,7 +47,7 @@ def evalsha(script, rest):
 
 
 # One of 50,000 numbers takes the place of each @, and one of 64 that of each %. The cost of a single
-# key depends on its place in the hash table.
+# key depends on its place in the hash table. A workload must cost the same when it runs again.
 WORKLOADS = {
     "GET": "GET key:@",
     "SET": "SET key:@ value",
@@ -55,7 +55,7 @@ WORKLOADS = {
     "SET-10KB": ["SET", "large:%", random.randbytes(5120).hex()],
     "GET-10KB": "GET large:%",
     "HGET": "HGET hash m@",
-    "ZADD": "ZADD zset INCR 1 m@",
+    "ZADD": "ZADD zset @ m%",
     "LRANGE-100": "LRANGE list 0 99",
     "EVALSHA": evalsha(DECLARED, "2 counter record value"),
     "EVALSHA-UNDECLARED": evalsha(UNDECLARED, "0 counter record"),
