@@ -20,8 +20,8 @@ from pathlib import Path
 
 RECORD = Path(__file__).with_suffix(".txt")
 TOLERANCE = 1.05
-# A count above its limit is measured again so often. A real growth stays, and noise does not.
-RETRIES = 5
+# Counts differ by up to 4 % between two processes. A real growth shows in each of so many.
+PROCESSES = 3
 PIPELINE = 16
 # Each workload runs for at least so many instructions, so that timers do not matter.
 WORK = 60_000_000
@@ -140,26 +140,33 @@ def measure(server):
         batches = 1 + WORK // (PIPELINE * server.count(words, 20))
         # A busy machine can only add instructions: of timers, and of hand-offs between threads.
         count = min(server.count(words, batches) for _ in range(2))
-        for _ in range(RETRIES):
-            if count > limit(name):
-                count = min(count, server.count(words, batches))
         print(name, count, flush=True)
         yield name, count
 
 
-def main(program, *options):
+def counts_of(program):
     with tempfile.TemporaryDirectory() as directory:
         server = Server(program, directory)
         try:
-            counts = dict(measure(server))
+            return dict(measure(server))
         finally:
             server.process.kill()
             server.process.wait()
+
+
+def main(program, *options):
     if "--update" in options:
-        RECORD.write_text("".join(f"{name} {count}\n" for name, count in counts.items()))
-    dearer = [name for name, count in counts.items() if count > limit(name)]
-    if dearer:
-        sys.exit(f"These have grown: {', '.join(dearer)}. If that is intended, run this with --update.")
+        RECORD.write_text("".join(f"{name} {count}\n" for name, count in counts_of(program).items()))
+        return
+
+    dearer = list(WORKLOADS)
+    for _ in range(PROCESSES):
+        counts = counts_of(program)
+        dearer = [name for name in dearer if counts[name] > limit(name)]
+        if not dearer:
+            return
+
+    sys.exit(f"These have grown: {', '.join(dearer)}. If that is intended, run this with --update.")
 
 
 main(*sys.argv[1:])
