@@ -225,9 +225,12 @@ fn only_a_change_in_place_leaves_a_string_raw() {
 
 #[test]
 fn the_estimate_agrees_with_the_real_savings() {
+    /// This text fills a dictionary. With a much shorter one, two trainings differ widely.
+    const TEXT: &str = include_str!("../../../../../Cargo.lock");
+
     let server = ochre(&[]);
     let client = &mut server.client();
-    fill(client, "k", CODE, 4000);
+    fill(client, "k", TEXT, 4000);
     client.line("DEBUG POPULATE 4000");
     wait_until("the estimate", || client.info("cache", "compression_status") == "estimated");
     let estimate = figure(client, "compression_would_save");
