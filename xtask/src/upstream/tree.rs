@@ -51,6 +51,7 @@ impl<'p> Tree<'p> {
         let mut tree = Self { part, dir, port, _reservation, disabled: 0 };
         succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.dir))?;
         wait_after_sigstop(&tree.dir.join("tests"))?;
+        wait_for_replicas(&tree.dir.join("tests"))?;
 
         // A build may replace the binary while the suite runs.
         let ochre = tree.dir.join("ochre-server");
@@ -180,6 +181,17 @@ fn wait_after_sigstop(tests: &Path) -> Result<()> {
     let mut find = Command::new("find");
     find.arg(tests).args(["-name", "*.tcl", "!", "-name", "util.tcl"]);
     succeed(find.args(["-exec", "sed", "-i", "s/exec kill -SIGSTOP /pause_process /", "{}", "+"]))
+}
+
+/// Makes the copied tests of slot migration wait for the expected number of keys on the nodes 3 to 6,
+/// which start as replicas. The originals count at once, although replication is asynchronous.
+fn wait_for_replicas(tests: &Path) -> Result<()> {
+    const COUNT: &str = r#"assert_match "([0-9]+)" \[R ([3-6]) CLUSTER COUNTKEYSINSLOT ([0-9]+)]"#;
+    let edit = format!(r"s/{COUNT}/wait_for_countkeysinslot \2 \3 \1/");
+
+    let mut find = Command::new("find");
+    find.arg(tests).args(["-name", "cluster-migrateslots.tcl"]);
+    succeed(find.args(["-exec", "sed", "-E", "-i", &edit, "{}", "+"]))
 }
 
 /// Disables the named test in the copied suite.
