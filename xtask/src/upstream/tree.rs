@@ -50,8 +50,7 @@ impl<'p> Tree<'p> {
         fs::create_dir_all(dir.join("src"))?;
         let mut tree = Self { part, dir, port, _reservation, disabled: 0 };
         succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.dir))?;
-        wait_after_sigstop(&tree.dir.join("tests"))?;
-        wait_for_replicas(&tree.dir.join("tests"))?;
+        remove_races(&tree.dir.join("tests"))?;
 
         // A build may replace the binary while the suite runs.
         let ochre = tree.dir.join("ochre-server");
@@ -175,23 +174,26 @@ impl Drop for Tree<'_> {
     }
 }
 
-/// Makes the copied tests stop a process with `pause_process` from the suite's `util.tcl`, which waits
-/// for the effect. After a plain `kill`, other threads run until the main thread has taken the signal.
-fn wait_after_sigstop(tests: &Path) -> Result<()> {
-    let mut find = Command::new("find");
-    find.arg(tests).args(["-name", "*.tcl", "!", "-name", "util.tcl"]);
-    succeed(find.args(["-exec", "sed", "-i", "s/exec kill -SIGSTOP /pause_process /", "{}", "+"]))
-}
+/// Removes races from the copied tests.
+fn remove_races(tests: &Path) -> Result<()> {
+    // `util.tcl` defines `pause_process`, which must not call itself.
+    let replace = |files: &str, pattern: &str, replacement: &str| {
+        let edit = format!("s/{pattern}/{replacement}/");
+        let mut find = Command::new("find");
+        find.arg(tests).args(["-name", files, "!", "-name", "util.tcl"]);
+        succeed(find.args(["-exec", "sed", "-E", "-i", &edit, "{}", "+"]))
+    };
 
-/// Makes the copied tests of slot migration wait for the expected number of keys on the nodes 3 to 6,
-/// which start as replicas. The originals count at once, although replication is asynchronous.
-fn wait_for_replicas(tests: &Path) -> Result<()> {
-    const COUNT: &str = r#"assert_match "([0-9]+)" \[R ([3-6]) CLUSTER COUNTKEYSINSLOT ([0-9]+)]"#;
-    let edit = format!(r"s/{COUNT}/wait_for_countkeysinslot \2 \3 \1/");
+    // After a plain `kill`, other threads run until the main thread has taken the signal.
+    replace("*.tcl", "exec kill -SIGSTOP ", "pause_process ")?;
 
-    let mut find = Command::new("find");
-    find.arg(tests).args(["-name", "cluster-migrateslots.tcl"]);
-    succeed(find.args(["-exec", "sed", "-E", "-i", &edit, "{}", "+"]))
+    // The nodes 3 to 6 start as replicas, and replication is asynchronous.
+    let count = r#"assert_match "([0-9]+)" \[R ([3-6]) CLUSTER COUNTKEYSINSLOT ([0-9]+)]"#;
+    replace("cluster-migrateslots.tcl", count, r"wait_for_countkeysinslot \2 \3 \1")?;
+
+    // The limit leaves no byte to spare. But the control client's query buffer grows if its command
+    // arrives together with the input of another client.
+    replace("client-eviction.tcl", r"\+ \[client_field control tot-mem]", "& + 1024")
 }
 
 /// Disables the named test in the copied suite.
