@@ -22,6 +22,8 @@ pub enum Room {
     Enough,
     /// The time budget ran out. Commands may run, and a further call evicts more.
     Evicting,
+    /// Memory is above the limit, and the server must not change its data now. Commands may run.
+    Suspended,
     /// Memory is above the limit, and no key can be evicted.
     Full,
 }
@@ -31,14 +33,18 @@ pub enum Room {
 #[cold]
 pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, Refusal> {
     let limit = worker.runtime.maxmemory;
-    if (worker.follows && worker.runtime.settings.replica.ignore_maxmemory) || worker.lacks_lead() {
+    if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // A replica leaves eviction to its primary.
         return Ok(Room::Enough);
     }
-    if !worker.is_over_maxmemory() || engine.pause(worker.now.steady_ms) != Pause::Off {
-        // CLIENT PAUSE promises that the data stays as it is.
+    if !worker.is_over_maxmemory() {
         return Ok(Room::Enough);
     }
+    // CLIENT PAUSE promises that the data stays as it is.
+    if worker.lacks_lead() || engine.pause(worker.now.steady_ms) != Pause::Off {
+        return Ok(Room::Suspended);
+    }
+
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
     if !evicts || worker.runtime.settings.import_mode {
         return Ok(verdict_without_victim(limit));

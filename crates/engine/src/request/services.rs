@@ -210,17 +210,33 @@ fn work(engine: &'static Engine) {
 
 /// Evicts keys for the data that a service builds, as the gate does for a client's write.
 fn evict_for_build(engine: &'static Engine, worker: &mut Worker) {
+    let had_failed = engine.services.has_eviction_failed.load(Relaxed);
+
     let mut room = Ok(Room::Enough);
     if (1..memory::counted()).contains(&worker.runtime.maxmemory) && !engine.loading.is_on() {
         worker.enter(engine);
         worker.read_clock(engine);
         // The limit may have been lifted since the worker last looked.
-        if worker.runtime.maxmemory > 0 && !engine.failover.is_on() {
-            room = make_room(engine, worker);
+        if worker.runtime.maxmemory > 0 {
+            room = if engine.failover.is_on() {
+                Ok(Room::Suspended)
+            } else {
+                make_room(engine, worker)
+            };
         }
         worker.runner.leave();
     }
-    engine.services.has_eviction_failed.store(room == Ok(Room::Full), Relaxed);
+
+    let has_failed = match room {
+        Ok(Room::Enough | Room::Evicting) => false,
+        Ok(Room::Suspended | Room::Full) => true,
+        // Keys are in use, so it is unknown whether any can be evicted.
+        Err(_) => had_failed,
+    };
+    // A thread without news must not overwrite what another has found meanwhile.
+    if has_failed != had_failed {
+        engine.services.has_eviction_failed.store(has_failed, Relaxed);
+    }
 
     // The event loops write the AOF and feed the replicas.
     if std::mem::take(&mut worker.work.logged_to) > 0 {

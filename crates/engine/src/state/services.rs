@@ -32,7 +32,7 @@ pub struct Services {
     pub(crate) has_unlogged_definitions: AtomicBool,
     /// No definition expires before this time of the steady clock, in milliseconds.
     pub(crate) expiry_resumes_ms: AtomicI64,
-    /// A background thread has found no key to evict for the data that it builds.
+    /// A background thread could not evict keys for the data that it builds.
     pub(crate) has_eviction_failed: AtomicBool,
     /// Number of background threads.
     pub(crate) threads: AtomicUsize,

@@ -249,7 +249,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         if cx.engine.loading.is_on() { Ok(Room::Enough) } else { make_room(cx.engine, cx.worker) };
     cx.worker.is_out_of_memory = room == Ok(Room::Full);
     match room {
-        Ok(Room::Enough | Room::Evicting) => Ok(()),
+        Ok(Room::Enough | Room::Evicting | Room::Suspended) => Ok(()),
         Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
         // Eviction met keys that are in use. Only a command that may allocate waits for them.
         Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {

@@ -271,21 +271,33 @@ fn no_command_can_exhaust_the_process() {
     assert_peak_below(&server, LIMIT);
 }
 
+/// Starts a server whose vectors fit into `maxmemory`, but whose indexes will not.
+fn server_with_vectors(policy: &str) -> Server {
+    let server = container(&["--maxmemory", "40mb", "--maxmemory-policy", policy]);
+    let client = &mut server.client();
+    let mut rng = Rng::new(1);
+    for key in 0..6000 {
+        let vector = (1.0 + rng.below(1000) as f32).to_le_bytes().repeat(1024);
+        client.cmd(&[b"HSET", key.to_string().as_bytes(), b"v", &vector]);
+    }
+    server
+}
+
+/// Opens a transaction that creates the vector indexes `a` to `d`.
+fn queue_indexes(client: &mut Client) {
+    const SCHEMA: &str = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1024 DISTANCE_METRIC L2";
+    let creations = ["a", "b", "c", "d"].map(|name| format!("FT.CREATE {name} {SCHEMA}"));
+    queue(client, &creations.each_ref().map(String::as_str));
+}
+
 #[test]
 fn building_an_index_obeys_maxmemory() {
-    const SCHEMA: &str = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1024 DISTANCE_METRIC L2";
     for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
-        let server = container(&["--maxmemory", "40mb", "--maxmemory-policy", policy]);
+        let server = server_with_vectors(policy);
         let client = &mut server.client();
-        let mut rng = Rng::new(1);
-        for key in 0..6000 {
-            let vector = (1.0 + rng.below(1000) as f32).to_le_bytes().repeat(1024);
-            client.cmd(&[b"HSET", key.to_string().as_bytes(), b"v", &vector]);
-        }
         let before = resident_peak(&server);
 
-        let creations = ["a", "b", "c", "d"].map(|name| format!("FT.CREATE {name} {SCHEMA}"));
-        queue(client, &creations.each_ref().map(String::as_str));
+        queue_indexes(client);
         client.line("EXEC");
         let found = client.shown("FT.SEARCH d * LIMIT 0 0");
         assert_peak_below(&server, before + 45 * MB);
@@ -293,10 +305,46 @@ fn building_an_index_obeys_maxmemory() {
         if policy == "allkeys-lru" {
             assert!(found.starts_with("[(int)"), "{found}");
         } else {
-            assert!(found.contains("OOM"), "{found}");
-            assert!(client.shown("FT.DROPINDEX a DD").contains("OOM"));
+            assert!(found.contains("OOM"), "{policy}: {found}");
+            let dropped = client.shown("FT.DROPINDEX a DD");
+            assert!(dropped.contains("OOM"), "{policy}: {dropped}");
+
             client.line("CONFIG SET maxmemory 0");
             assert_eq!(client.shown("FT.SEARCH d * LIMIT 0 0"), "[(int) 6000]");
         }
     }
+}
+
+#[test]
+fn building_an_index_stays_paused_while_a_slow_command_holds_all_shards() {
+    let server = server_with_vectors("volatile-lru");
+    let client = &mut server.client();
+    queue_indexes(client);
+    client.line("EXEC");
+    assert!(client.shown("FT.SEARCH d * LIMIT 0 0").contains("OOM"));
+
+    let script = "for i = 1, 100 do redis.call('KEYS', 'none*') end \
+                  return redis.call('FT.SEARCH', 'd', '*', 'LIMIT', 0, 0)";
+    let found = ochre_testkit::line::show(&client.cmd(&["EVAL", script, "0"]));
+    assert!(found.contains("OOM the index is incomplete"), "{found}");
+}
+
+#[test]
+fn building_an_index_pauses_while_eviction_is_suspended() {
+    let server = server_with_vectors("allkeys-lru");
+    let client = &mut server.client();
+    let before = resident_peak(&server);
+
+    queue_indexes(client);
+    client.line("CLIENT PAUSE 600000 WRITE");
+    client.line("EXEC");
+    let found = client.shown("FT.SEARCH d * LIMIT 0 0");
+    assert!(found.contains("OOM"), "{found}");
+    assert_eq!(client.integer("DBSIZE"), 6000);
+
+    client.line("CLIENT UNPAUSE");
+    wait_until("the index is built", || {
+        client.shown("FT.SEARCH d * LIMIT 0 0").starts_with("[(int)")
+    });
+    assert_peak_below(&server, before + 45 * MB);
 }
