@@ -191,6 +191,10 @@ fn remove_races(tests: &Path) -> Result<()> {
     let count = r#"assert_match "([0-9]+)" \[R ([3-6]) CLUSTER COUNTKEYSINSLOT ([0-9]+)]"#;
     replace("cluster-migrateslots.tcl", count, r"wait_for_countkeysinslot \2 \3 \1")?;
 
+    // The tests go on to read from the replica, which answers LOADING during its full sync.
+    let wait = r"wait_for_sync [srv -\1 client] 1000 50; &";
+    replace("replica-migration.tcl", "R ([0-9]) readonly", wait)?;
+
     // The limit leaves no byte to spare. But the control client's query buffer grows if its command
     // arrives together with the input of another client.
     replace("client-eviction.tcl", r"\+ \[client_field control tot-mem]", "& + 1024")
