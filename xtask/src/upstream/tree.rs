@@ -195,6 +195,10 @@ fn remove_races(tests: &Path) -> Result<()> {
     let wait = r"wait_for_sync [srv -\1 client] 1000 50; &";
     replace("replica-migration.tcl", "R ([0-9]) readonly", wait)?;
 
+    // The LPUSH after this comment can overtake another client's EXEC, unless that has replied.
+    let wait = "fileevent [$watching_client channel] readable {set ::replied 1}; vwait ::replied";
+    replace("list.tcl", "# Blocked BLPOPLPUSH .*", wait)?;
+
     // The limit leaves no byte to spare. But the control client's query buffer grows if its command
     // arrives together with the input of another client.
     replace("client-eviction.tcl", r"\+ \[client_field control tot-mem]", "& + 1024")
