@@ -10,6 +10,16 @@ use crate::simulation::{Simulation, ThreadId, uncharged};
 /// The CPUs that a simulated process sees.
 const SIMULATED_CPUS: usize = 2;
 
+/// The size of each thread's stack, which is also that of a main thread on Linux and macOS.
+///
+/// Every limit of recursion must fit into it, also without optimization, where frames are several
+/// times as large. `conformance/process/recursion` tests that. Only the pages in use are resident.
+pub const STACK_BYTES: usize = 8 << 20;
+
+pub(crate) fn builder(name: &str) -> Builder {
+    Builder::new().name(name.to_owned()).stack_size(STACK_BYTES)
+}
+
 /// The number of threads that can run at a time.
 pub fn cpus() -> usize {
     match Simulation::current() {
@@ -93,7 +103,7 @@ pub struct JoinHandle(Kind<std::thread::JoinHandle<()>>);
 
 /// Starts a thread.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
-    let builder = || Builder::new().name(name.to_owned());
+    let builder = || builder(name);
     let Some(simulation) = Simulation::current() else {
         return Ok(JoinHandle(Kind::System(builder().spawn(work)?)));
     };
@@ -163,7 +173,7 @@ pub fn scope<'env, R>(work: impl for<'scope> FnOnce(Scope<'scope, 'env>) -> R) -
 impl<'scope> Scope<'scope, '_> {
     /// Starts a thread.
     pub fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'scope) -> io::Result<()> {
-        let builder = || Builder::new().name(name.to_owned());
+        let builder = || builder(name);
         let Some(simulation) = Simulation::current() else {
             return builder().spawn_scoped(self.scope, work).map(drop);
         };

@@ -127,7 +127,7 @@ impl Simulation {
         drop(kernel);
         self.add_thread(id, |turn| {
             let life = move || turn.run(|| self.exit(Exit::Code(main())));
-            Ok(std::thread::Builder::new().name("main".into()).spawn(life)?.thread().clone())
+            Ok(crate::thread::builder("main").spawn(life)?.thread().clone())
         })?;
         Ok(id)
     }

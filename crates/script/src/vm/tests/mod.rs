@@ -343,8 +343,7 @@ fn no_script_ends_the_process() {
         &parentheses,
         &tables,
     ];
-    // As large as the stack of an event loop's thread.
-    let thread = std::thread::Builder::new().stack_size(2 << 20);
+    let thread = std::thread::Builder::new().stack_size(ochre_os::thread::STACK_BYTES);
     let codes: Vec<String> = codes.iter().map(|code| (*code).to_owned()).collect();
     let all = thread.spawn(move || {
         let mut vm = vm();
@@ -549,6 +548,7 @@ fn a_refused_allocation_fails_only_one_script() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn an_aborted_library_leaves_other_libraries_unchanged() {
     let mut vm = vm();
     let code = "redis.register_function('f', function() return redis.call('echo', 'x') end)";
