@@ -21,7 +21,7 @@ mod template;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use ochre_cli::connection::{Connection, broken, shards};
+use ochre_cli::connection::{Connection, broken, shards, string};
 use ochre_cli::target::{Arguments, Target};
 use ochre_cli::words::text;
 use ochre_cli::{say, warn};
@@ -44,6 +44,7 @@ fn run() -> Result<()> {
     let mut connection = options.target.connect()?;
     let nodes = nodes(&options, &mut connection)?;
     let settings = [connection.setting("save")?, connection.setting("appendonly")?];
+    warn_of_development_builds(&mut connection)?;
     drop(connection);
 
     if options.is_idle {
@@ -66,6 +67,23 @@ fn run() -> Result<()> {
             return Ok(());
         }
     }
+}
+
+/// Warns if the server or this program is a development build, because the figures then say little.
+fn warn_of_development_builds(connection: &mut Connection) -> Result<()> {
+    // An error is no reason to stop: the user may lack the right to INFO.
+    let info = string(&connection.call(&["INFO", "server"])?);
+    if let Some(warning) = info.lines().find_map(|line| line.strip_prefix("ochre_build_warning:")) {
+        warn!("WARNING: {warning}");
+    }
+
+    if cfg!(debug_assertions) {
+        warn!(
+            "WARNING: This benchmark is a development build, and may be slower than the server. \
+             For real figures use: cargo build --release -p ochre-benchmark"
+        );
+    }
+    Ok(())
 }
 
 fn nodes(options: &Options, connection: &mut Connection) -> Result<Vec<Node>> {

@@ -36,7 +36,26 @@ fn the_requested_number_of_requests_is_sent() {
     assert!(report.contains("12 requests completed") && report.contains("100.000% <="), "{report}");
     assert_eq!((client.integer("STRLEN a"), client.shown("GET b")), (15, "\"9\"".into()));
     let failed = command(&server, "lpop a").output().unwrap();
-    assert!(!failed.status.success() && failed.stderr.starts_with(b"Error from server: WRONGTYPE"));
+    let errors = String::from_utf8_lossy(&failed.stderr);
+    assert!(!failed.status.success() && errors.contains("\nError from server: WRONGTYPE"));
+}
+
+#[test]
+fn a_development_build_says_so_in_its_log_in_info_and_to_the_benchmark() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let warning = client.info("server", "ochre_build_warning");
+    assert_eq!(client.info("server", "ochre_build"), "development");
+    assert!(warning.contains("development build") && warning.contains("cargo build --release"));
+    assert!(server.log().lines().take(3).any(|line| line.ends_with(&warning)), "{}", server.log());
+
+    let output = command(&server, "-n 1 -c 1 -t ping --csv").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains(&warning), "{output:?}");
+    assert!(!succeeded(&output).contains("development"));
+
+    // Without the right to INFO there is no warning of the server, and no error either.
+    client.line("ACL SETUSER default -info");
+    run(&server, "-n 1 -c 1 -t ping -q");
 }
 
 /// One client is stalled for 2 of 3 seconds. From their actual starts, all requests but one would be quick.

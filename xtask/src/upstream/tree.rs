@@ -58,9 +58,8 @@ impl<'p> Tree<'p> {
         for tool in TOOLS {
             // Our programs select their modes by their names.
             let program = match *tool {
-                "cli" | "benchmark" if part.mode == Mode::Tools => {
-                    server.with_file_name(format!("ochre-{tool}"))
-                }
+                "cli" if part.mode == Mode::Tools => server.with_file_name("ochre-cli"),
+                "benchmark" if part.mode == Mode::Tools => tree.quiet_benchmark(server)?,
                 "cli" | "benchmark" => part.suite.peers_program(tool)?,
                 _ => ochre.clone(),
             };
@@ -74,6 +73,16 @@ impl<'p> Tree<'p> {
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
         }
         Ok(tree)
+    }
+
+    /// Writes a script that runs our benchmark without its warnings of a development build, because
+    /// Tcl takes any output on the standard error for a failure.
+    fn quiet_benchmark(&self, server: &Path) -> Result<PathBuf> {
+        let script = self.dir.join("ochre-benchmark");
+        let benchmark = server.with_file_name("ochre-benchmark");
+        let filter = r#"exec "$0" "$@" 2> >(grep -v "development build" >&2)"#;
+        write_wrapper(&script, &format!("bash -c '{filter}' {benchmark:?} \"$@\""))?;
+        Ok(script)
     }
 
     fn program(&self, tool: &str) -> PathBuf {

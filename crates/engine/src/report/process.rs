@@ -11,6 +11,7 @@ use super::Observed;
 use crate::engine::Engine;
 use crate::host::MemoryFacts;
 use crate::state::clients::FLAG_REPLICA;
+use crate::version::{DEVELOPMENT_WARNING, IS_DEVELOPMENT_BUILD, OCHRE};
 
 /// Bytes held for clients and replication, as INFO and MEMORY STATS report them.
 pub(crate) struct Buffers {
@@ -67,7 +68,8 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         REDIS_GIT_DIRTY: 0,
         REDIS_BUILD_ID: "0",
         REDIS_MODE: server.engine.mode(),
-        OCHRE_VERSION: crate::version::OCHRE,
+        OCHRE_VERSION: OCHRE,
+        OCHRE_BUILD: if IS_DEVELOPMENT_BUILD { "development" } else { "release" },
         SERVER_NAME: if compat == Compat::Valkey9 { "valkey" } else { "ochre" },
         SERVER_MODE: server.engine.mode(),
         OS: facts.os,
@@ -92,6 +94,9 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         IO_THREADS_ACTIVE: server.engine.active_loops() > 1,
     );
 
+    if IS_DEVELOPMENT_BUILD {
+        fields!(out, OCHRE_BUILD_WARNING: DEVELOPMENT_WARNING,);
+    }
     if let Some(left_ms) = server.engine.shutdown.left_ms(server.now.steady_ms) {
         fields!(out, SHUTDOWN_IN_MILLISECONDS: left_ms,);
     }

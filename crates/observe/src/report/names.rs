@@ -287,6 +287,8 @@ names! {
         NUMBER_OF_CACHED_SCRIPTS = "number_of_cached_scripts",
         NUMBER_OF_FUNCTIONS = "number_of_functions",
         NUMBER_OF_LIBRARIES = "number_of_libraries",
+        OCHRE_BUILD = "ochre_build",
+        OCHRE_BUILD_WARNING = "ochre_build_warning",
         OCHRE_VERSION = "ochre_version",
         OS = "os",
         PAUSED_ACTIONS = "paused_actions",

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
-use ochre_engine::version::{OCHRE, REPORTED};
+use ochre_engine::version::{DEVELOPMENT_WARNING, IS_DEVELOPMENT_BUILD, OCHRE, REPORTED};
 
 use crate::process::pid_file::{self, PidFile};
 use crate::process::supervise::Manager;
@@ -103,6 +103,9 @@ fn first_lines(bare: bool) {
         usize::BITS,
         ochre_os::process::id()
     ));
+    if IS_DEVELOPMENT_BUILD {
+        log::warning(&format!("WARNING: {DEVELOPMENT_WARNING}"));
+    }
     if bare {
         log::warning(
             "Warning: no config file specified, using the default config. In order to specify a config \
