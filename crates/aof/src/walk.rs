@@ -10,6 +10,8 @@
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 
+use ochre_base::buffer::resize_zeroed;
+
 use crate::command::{Record, record};
 use crate::notes;
 
@@ -269,7 +271,7 @@ impl<R: Read> Walk<R> {
         let start = self.bytes.len();
         // Double the buffer, so that a large command is reparsed only a few times.
         let room = BLOCK.max(start);
-        self.bytes.resize(start + room, 0);
+        resize_zeroed(&mut self.bytes, start + room);
         let got = loop {
             match self.read.read(&mut self.bytes[start..]) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -1,6 +1,7 @@
 //! Low-level helpers for all other crates, without I/O or clocks.
 
 pub mod backlen;
+pub mod buffer;
 pub mod clock;
 pub mod compat;
 pub mod glob;

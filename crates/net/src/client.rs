@@ -11,6 +11,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_os::net::Socket;
 use ochre_resp::parse::{ReplyParser, Value};
 
@@ -200,7 +201,7 @@ impl Client {
         // A large reply is read in large steps. Its buffer is not kept.
         let wanted = self.end + self.end.clamp(READ_BYTES, 64 * READ_BYTES);
         if self.input.len() < wanted {
-            self.input.resize(wanted, 0);
+            resize_zeroed(&mut self.input, wanted);
         } else if self.end == 0 && self.input.len() > 64 * READ_BYTES {
             self.input = vec![0; wanted];
         }

@@ -15,6 +15,7 @@
 use std::io;
 use std::sync::Arc;
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_resp::Parser;
 use ochre_resp::request::LargeArgument;
 
@@ -200,7 +201,7 @@ fn read_directly(socket: &mut Socket, bytes: &mut Vec<u8>, wanted: usize) -> io:
     let have = bytes.len();
     let asked = (wanted - have).min(STEP);
     grow(bytes, wanted);
-    bytes.resize(have + asked, 0);
+    resize_zeroed(bytes, have + asked);
     let read = socket.read(&mut bytes[have..]);
     // The zeros that the read has not filled are removed after an error too.
     bytes.truncate(have + read.as_ref().map_or(0, |read| read.unwrap_or(0)));

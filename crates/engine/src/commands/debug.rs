@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::is;
@@ -578,7 +579,7 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         name.extend_from_slice(n.to_string().as_bytes());
         let mut value = format!("value:{n}").into_bytes();
         if let Some(size) = size {
-            value.resize(size.min(string_max), 0);
+            resize_zeroed(&mut value, size.min(string_max));
         }
 
         let key = Key::new(&name);

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_base::clock::Millis;
 use ochre_base::memory;
 use ochre_base::num::parse_i64;
@@ -76,7 +77,7 @@ pub(crate) fn with_bytes_mut<R>(
             large.reserve_exact(memory::class(len + spare) - large.len());
         }
         if large.len() < len {
-            large.resize(len, 0);
+            resize_zeroed(large, len);
         }
         return Ok(change(large));
     }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_base::memory;
 use ochre_base::token;
 use ochre_command::args::int;
@@ -130,7 +131,7 @@ fn overwrite(
             large.reserve_exact(memory::class(end + spare) - large.len());
         }
         if large.len() < end {
-            large.resize(end, 0);
+            resize_zeroed(large, end);
         }
         large[offset..end].copy_from_slice(part);
         return Ok(());
@@ -153,7 +154,7 @@ fn overwrite(
     } else {
         let mut text = Vec::with_capacity(len);
         text.extend_from_slice(old);
-        text.resize(len, 0);
+        resize_zeroed(&mut text, len);
         text[offset..end].copy_from_slice(part);
         put_raw(ctx, key, Some(entry_ref), text);
     }

@@ -7,6 +7,7 @@
 
 use std::io::{ErrorKind, Read};
 
+use ochre_base::buffer::resize_zeroed;
 use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
@@ -141,7 +142,7 @@ impl<R: Read> Input<R> {
         }
 
         let room = usize::try_from(self.left()).unwrap_or(usize::MAX).clamp(1, BUFFER_BYTES);
-        self.buf.resize(room, 0);
+        resize_zeroed(&mut self.buf, room);
         loop {
             match self.read.read(&mut self.buf) {
                 Ok(0) => {

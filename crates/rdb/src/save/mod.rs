@@ -36,6 +36,7 @@ pub(crate) use self::collection::plain_hash;
 pub use self::many::KeysEncoder;
 pub use self::parts::PartsEncoder;
 pub(crate) use self::stream::PLACEHOLDER_CONSUMER;
+use ochre_base::buffer::resize_zeroed;
 use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
 use ochre_types::packed::Entry;
@@ -171,7 +172,7 @@ fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
     let start = out.len();
     out.push(0xC3);
     let guess = len_bytes(text.len() as u64);
-    out.resize(start + 1 + guess, 0);
+    resize_zeroed(out, start + 1 + guess);
     put_len(out, text.len() as u64);
     let data_at = out.len();
     if !lzf::compress(text, out, text.len() - COMPRESS_GAIN) {
