@@ -3,18 +3,54 @@
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::report::Tally;
 use crate::{root, shown, succeed};
 
-static IS_INCREMENTAL: AtomicBool = AtomicBool::new(true);
+/// Options of `cargo test` that make each test program print the time of each test.
+///
+/// That option of the test harness is unstable. The variable that allows it is set only for the
+/// programs, because cargo would build everything again if it saw it.
+pub(crate) const TIMED: [&str; 2] = [
+    "--config",
+    r#"target.'cfg(all())'.runner = ['sh', '-c', 'RUSTC_BOOTSTRAP=1 exec "$0" -Zunstable-options --report-time "$@"']"#,
+];
 
-/// Stops cargo from writing incremental build data, which a machine that builds once never reads.
-pub(crate) fn disable_incremental_builds() {
-    IS_INCREMENTAL.store(false, Ordering::Relaxed);
+/// One of the two builds that have assertions and the simulation.
+#[derive(Clone, Copy)]
+pub(crate) enum Profile {
+    /// The build of `cargo run` and `cargo test`.
+    Dev,
+    /// The build of the slow tests, and of the second tier.
+    Optimized,
+}
+
+impl Profile {
+    /// Like [`command`], in this build.
+    pub(crate) fn command(self, words: &str) -> Command {
+        let mut cargo = command(words);
+        if let Self::Optimized = self {
+            cargo.arg("--profile=optimized");
+        }
+        cargo
+    }
+
+    /// The directory of this build's programs.
+    pub(crate) fn dir(self) -> PathBuf {
+        target_dir().join(match self {
+            Self::Dev => "debug",
+            Self::Optimized => "optimized",
+        })
+    }
+
+    /// Builds the server, the client and the benchmark. Returns the path of the server.
+    pub(crate) fn build_server(self) -> Result<PathBuf> {
+        let programs = "--bin ochre-server --bin ochre-cli --bin ochre-benchmark";
+        succeed(&mut self.command(&format!("build {programs} --quiet")))?;
+        Ok(self.dir().join("ochre-server"))
+    }
 }
 
 /// A command for the cargo that runs this program, in the checkout. `words` are split at blanks.
@@ -31,9 +67,6 @@ pub(crate) fn nightly(words: &str) -> Command {
 
 fn prepared(mut cargo: Command, words: &str) -> Command {
     cargo.args(words.split_whitespace()).current_dir(root());
-    if !IS_INCREMENTAL.load(Ordering::Relaxed) {
-        cargo.env("CARGO_INCREMENTAL", "0");
-    }
     // `cargo run` gave these to xtask. Build scripts that watch them would run again.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -89,27 +122,18 @@ pub(crate) fn forget_packaged_crates() -> Result<()> {
     Ok(())
 }
 
-/// Builds the programs and the conformance tests. Selecting the test gives the dependencies the
-/// features that they have in all other tests, so nothing is compiled twice.
-pub(crate) fn build_server() -> Result<()> {
-    run(
-        "build --workspace --bin ochre-server --bin ochre-cli --bin ochre-benchmark --test conformance --quiet",
-    )
-}
-
 /// Runs a `cargo test` command, shows its output, and adds its results to `tally`.
 ///
-/// A test that recorded a skip (see `ochre_testkit::skip`) counts as skipped, not as passed.
+/// A test that recorded a skip (see `ochre_testkit::tier::skip`) counts as skipped, not as passed.
 /// Fails if a test fails, or if none ran.
 pub(crate) fn count_tests(tests: &mut Command, tally: &mut Tally) -> Result<()> {
     let skip_log = std::env::temp_dir().join(format!("ochre-skips-{}", std::process::id()));
     std::fs::write(&skip_log, "")?;
-    // Property tests get a fixed seed, so that a failure is due to the change under test.
-    if std::env::var_os("PROPTEST_RNG_SEED").is_none()
-        && !tests.get_envs().any(|(name, _)| name == "PROPTEST_RNG_SEED")
-    {
-        tests.env("PROPTEST_RNG_SEED", "1");
+    // Tests try all their cases if a tier is set.
+    if !tests.get_envs().any(|(name, _)| name == "OCHRE_TIER") {
+        tests.env("OCHRE_TIER", "first");
     }
+
     let mut child = tests.env("OCHRE_SKIP_LOG", &skip_log).stdout(Stdio::piped()).spawn()?;
     let mut counted = Tally::default();
     for line in BufReader::new(child.stdout.take().context("no output")?).split(b'\n') {

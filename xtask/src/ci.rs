@@ -1,17 +1,17 @@
 //! `cargo xtask ci`: the stages of the two tiers.
 //!
-//! The first tier needs only Debian's packages, and is what CI runs. The second tier installs what
-//! it needs, and a missing peer or tool fails it. No test gets a second try.
-//!
-//! Every test command selects the whole workspace, so all of them share one build.
+//! The first tier is what CI runs. It begins with the README's `cargo test`, and needs no peer. The
+//! second tier installs what it needs, and a missing peer or tool fails it. No test gets a second try.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, count_tests};
+use crate::cargo::Profile::{Dev, Optimized};
+use crate::cargo::{self, Profile, count_tests};
 use crate::report::{Report, Tally};
+use crate::selection::{PLAIN, Selection};
 use crate::{install, older, platforms, root, succeed, tidy, upstream};
 
 /// A group of tests with one subject. The nightly workflow runs each as a job.
@@ -46,6 +46,7 @@ const fn suite(name: &'static str, summary: &'static str) -> Step {
 }
 
 const FIRST_TIER: &[Stage] = &[
+    Stage { name: "readme", steps: &[step(PLAIN, "`cargo test`", cargo_test)] },
     Stage {
         name: "lint",
         steps: &[
@@ -55,20 +56,37 @@ const FIRST_TIER: &[Stage] = &[
         ],
     },
     Stage {
-        name: "test",
+        name: "more",
         steps: &[
-            step("build", "the server and all test programs", build),
-            step("unit", "unit and property tests", unit),
-            step("server", "the whole server and the kit, beside Debian's Redis", server),
+            step("slow", "tests with much data or long loads, in the optimized build", slow),
+            step("tools", "the browser, the terminal, and Python and Node.js clients", |tally| {
+                ignored_tests("tools", Dev, "--test *", tally)
+            }),
+            step("others", "the kit, the fuzzers' corpus, the benchmarks and xtask", others),
         ],
     },
 ];
+
+/// The packages that `cargo test` leaves out. The last one keeps the features of the shared build.
+pub(crate) const OTHER_PACKAGES: &str = "-p ochre-kit -p ochre-kit-integrations -p ochre-fuzz -p ochre-bench -p xtask -p ochre-workspace-hack";
+
+/// The steps whose tests need no peer.
+const WITHOUT_PEERS: &[&str] = &[PLAIN, "slow", "tools"];
+
+/// The steps whose tests need no more than the peers and tools of `cargo xtask install`.
+const WITH_PEERS: &[&str] = &[PLAIN, "slow", "tools", "peers"];
+
+/// Whether `step` runs the tests that name it in their `ignore`.
+pub(crate) fn runs_ignored_tests(step: &str) -> bool {
+    let special = ["applications", "bad-day", "buckets", "java-go", "redis-py", "upgrade"];
+    WITH_PEERS[1..].contains(&step) || special.contains(&step)
+}
 
 const SECOND_TIER: &[Stage] = &[
     Stage {
         name: "compatibility",
         steps: &[
-            step("peers", "the step `server`, with Valkey and Redis 8 as well", peers),
+            step("peers", "all tests of the whole server, with real Redis and Valkey", peers),
             step("no-default-user", "files and links with the default user off", no_default_user),
             step("upgrade", "from older commits and back, pod by pod; needs root", upgrade),
         ],
@@ -99,10 +117,10 @@ const SECOND_TIER: &[Stage] = &[
         name: "clients",
         steps: &[
             step("applications", "Ruby, PHP and Python applications across a switch", |tally| {
-                clients(APPLICATIONS, tally)
+                clients("applications", tally)
             }),
             step("java-go", "the Java and Go clients through failovers", |tally| {
-                clients(JAVA_AND_GO, tally)
+                clients("java-go", tally)
             }),
             step("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
             step("databases", "the kit with SQLite, PostgreSQL and axum", databases),
@@ -150,7 +168,7 @@ const SECOND_TIER: &[Stage] = &[
                 "the first tier's tests, with the fallbacks of other systems",
                 portable,
             ),
-            step("arm", "unit tests and a part of `server`, under qemu", arm),
+            step("arm", "unit tests and a part of the conformance tests, under qemu", arm),
         ],
     },
     Stage {
@@ -190,9 +208,9 @@ pub(crate) fn first_tier() -> Result<()> {
     named(&Vec::from_iter(FIRST_TIER.iter().map(|stage| stage.name)))
 }
 
-/// Runs both tiers. The step `peers` runs all tests of `server`, and so replaces it.
+/// Runs both tiers.
 pub(crate) fn both_tiers() -> Result<()> {
-    named(&Vec::from_iter(steps().map(|step| step.name).filter(|name| *name != "server")))
+    named(&Vec::from_iter(stages().map(|stage| stage.name)))
 }
 
 /// Runs the named stages and steps. Installs what they need if one belongs to the second tier.
@@ -226,40 +244,40 @@ pub(crate) fn list() -> Result<()> {
     Ok(())
 }
 
-/// Runs steps in order. A failure does not stop the later ones, unless nothing could be built.
-fn run(steps: &[&Step]) -> Result<()> {
+/// Runs steps in order. A failure does not stop the later ones.
+fn run(chosen: &[&Step]) -> Result<()> {
     let mut report = Report::default();
-    let mut ran = Vec::new();
-    for step in steps {
-        let has_passed = report.stage(step.name, |tally| match step.run {
+    for step in chosen {
+        report.stage(step.name, |tally| match step.run {
             Run::Function(run) => run(tally),
             Run::Suite => upstream::Part::named(step.name)?.run(&[], tally),
         });
-
-        ran.push(step.name);
-        match step.name {
-            "peers" => ran.push("server"),
-            "build" if !has_passed => break,
-            _ => {}
-        }
     }
 
-    let incomplete = stages().filter(|stage| stage.steps.iter().any(|it| !ran.contains(&it.name)));
+    let has_run = |step: &Step| chosen.iter().any(|it| it.name == step.name);
+    let incomplete = stages().filter(|stage| !stage.steps.iter().all(has_run));
     report.finish(&Vec::from_iter(incomplete.map(|stage| stage.name)))
 }
 
-/// Builds the server, and runs the conformance tests whose names contain any of `names`.
-pub(crate) fn test(names: &[&str]) -> Result<()> {
+/// Builds the server, and runs the conformance tests whose names contain any of `words`. If the peers
+/// are installed, the tests use them, and record the transcripts that are out of date.
+pub(crate) fn test(words: &[&str]) -> Result<()> {
+    let (steps, tier) =
+        if install::has_peers()? { (WITH_PEERS, "full") } else { (WITHOUT_PEERS, "first") };
+    let selection = Selection { profile: Dev, programs: "--test conformance", steps, words };
+
     let mut report = Report::default();
-    report.stage("test", |tally| count_tests(&mut conformance(names)?, tally));
+    report.stage("test", |tally| {
+        Dev.build_server()?;
+        count_tests(selection.command()?.env("OCHRE_TIER", tier), tally)
+    });
     report.finish(&[])
 }
 
 /// Builds the simulator, and runs it with `options`.
 pub(crate) fn simulate(options: &[&str]) -> Result<()> {
-    // Selecting a test gives all crates the features that they have in the other tests.
-    cargo::run("build --workspace --bin ochre-simulator --test seeds --quiet")?;
-    succeed(Command::new(cargo::target_dir().join("debug/ochre-simulator")).args(options))
+    succeed(&mut Optimized.command("build --bin ochre-simulator --quiet"))?;
+    succeed(Command::new(Optimized.dir().join("ochre-simulator")).args(options))
 }
 
 /// Formats, and applies what clippy can fix.
@@ -274,8 +292,10 @@ pub(crate) fn soak() -> Result<()> {
     let mut report = Report::default();
     report.stage("miri", |tally| miri(SAFE_PARTS, tally));
     report.stage("random tests", |tally| {
-        let mut tests = cargo::command("test --workspace --lib --quiet");
-        tests.args(["--test", "corpus", "--test", "scale"]);
+        let programs = "--workspace --lib --test corpus --test scale";
+        let selection =
+            Selection { profile: Optimized, programs, steps: WITHOUT_PEERS, words: &[] };
+        let mut tests = selection.command()?;
         let seed = std::time::UNIX_EPOCH.elapsed()?.as_secs().to_string();
         println!("PROPTEST_RNG_SEED={seed}");
         tests.env("PROPTEST_RNG_SEED", seed).env("PROPTEST_CASES", "20000");
@@ -285,8 +305,7 @@ pub(crate) fn soak() -> Result<()> {
     report.stage("random commands", |tally| {
         let mut tests =
             conformance(&["differential::", "replication::replay::", "process::written_files::"])?;
-        tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000");
-        count_tests(tests.env("OCHRE_TIER", "full"), tally)
+        count_tests(tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000"), tally)
     });
     report.stage("no-default-user", |tally| {
         count_tests(conformance(&[])?.env("OCHRE_DEFAULT_USER", "off"), tally)
@@ -296,14 +315,23 @@ pub(crate) fn soak() -> Result<()> {
     report.finish(&[])
 }
 
-/// Tests of the whole server that run at a time. Most of a test's time is waiting.
-const TEST_THREADS: &str = "--test-threads=4";
+/// Builds the optimized server. Returns the command that runs the conformance tests of `steps`, with
+/// the peers. If there are `words`, a test's name must contain one of them.
+fn conformance_of(steps: &[&str], words: &[&str]) -> Result<Command> {
+    second_tier(&Selection { profile: Optimized, programs: "--test conformance", steps, words })
+}
 
-/// Builds the server. Returns the command for the conformance tests that match `names`, or for all.
-fn conformance(names: &[&str]) -> Result<Command> {
-    cargo::build_server()?;
-    let mut tests = cargo::command("test --workspace --test conformance --");
-    tests.arg(TEST_THREADS).args(names);
+/// Like [`conformance_of`], for the tests that have no step of their own.
+fn conformance(words: &[&str]) -> Result<Command> {
+    conformance_of(WITH_PEERS, words)
+}
+
+/// Builds the server, and returns the command that runs tests with the peers. The tests check the
+/// server's age against its list of sources, which only `cargo build` writes.
+fn second_tier(selection: &Selection<'_>) -> Result<Command> {
+    selection.profile.build_server()?;
+    let mut tests = selection.command()?;
+    tests.env("OCHRE_TIER", "full");
     Ok(tests)
 }
 
@@ -311,53 +339,48 @@ fn lint(selection: &str) -> Result<()> {
     cargo::run(&format!("clippy {selection} --all-targets --quiet -- -D warnings"))
 }
 
-/// Leaves out the examples, which are slow to link. Clippy has checked them.
-fn build(_: &mut Tally) -> Result<()> {
-    cargo::run("test --workspace --tests --no-run --quiet")
+/// The README's command. Here it tries all cases, goes on after a failure, and prints each test's time.
+fn cargo_test(tally: &mut Tally) -> Result<()> {
+    count_tests(cargo::command("test --no-fail-fast").args(cargo::TIMED), tally)
 }
 
-fn unit(tally: &mut Tally) -> Result<()> {
-    let mut tests = cargo::command("test --workspace --lib --bins --no-fail-fast --quiet");
-    count_tests(tests.env("OCHRE_TIER", "first"), tally)
+/// The few slow unit tests stay in the other build, because optimizing them would take longer.
+fn slow(tally: &mut Tally) -> Result<()> {
+    let whole_server = ignored_tests("slow", Optimized, "--test *", tally);
+    ignored_tests("slow", Dev, "--lib", tally).and(whole_server)
 }
 
-fn server(tally: &mut Tally) -> Result<()> {
-    count_tests(integration_tests()?.env("OCHRE_TIER", "first"), tally)
+/// Runs the ignored tests of one step.
+fn ignored_tests(step: &str, profile: Profile, programs: &str, tally: &mut Tally) -> Result<()> {
+    profile.build_server()?;
+    let selection = Selection { profile, programs, steps: &[step], words: &[] };
+    count_tests(&mut selection.command()?, tally)
 }
 
-/// The bucket tests, the bad day, the Java and Go clients and the applications have steps of their own.
+/// Leaves out the kit's examples, which are slow to link. Clippy has checked them.
+fn others(tally: &mut Tally) -> Result<()> {
+    Dev.build_server()?;
+    let mut tests = cargo::command(&format!("test {OTHER_PACKAGES} --tests --no-fail-fast"));
+    count_tests(tests.args(cargo::TIMED), tally)
+}
+
 fn peers(tally: &mut Tally) -> Result<()> {
-    let mut tests = integration_tests()?;
-    for module in [BUCKETS, BAD_DAY, JAVA_AND_GO, APPLICATIONS] {
-        tests.args(["--skip", module]);
-    }
-    count_tests(tests.env("OCHRE_TIER", "full"), tally)
-}
-
-/// Builds the server, and returns the command for all integration tests. They check the server's
-/// age against its list of sources. The step `crates` replaces that list, and `cargo test` does not
-/// write it again.
-fn integration_tests() -> Result<Command> {
-    cargo::build_server()?;
-    let mut tests = cargo::command("test --workspace --test * --no-fail-fast --");
-    tests.arg(TEST_THREADS);
-    Ok(tests)
+    let selection =
+        Selection { profile: Optimized, programs: "--test *", steps: WITH_PEERS, words: &[] };
+    count_tests(&mut second_tier(&selection)?, tally)?;
+    ignored_tests("peers", Dev, "--lib", tally)
 }
 
 fn mutations(tally: &mut Tally) -> Result<()> {
-    count_tests(
-        cargo::command("test --workspace --test seeds -- --nocapture")
-            .env("OCHRE_PLANT", "all")
-            .arg("planted"),
-        tally,
-    )
+    let mut tests = Optimized.command("test --test seeds");
+    tests.args(["--", "--nocapture", "--include-ignored", "planted"]);
+    count_tests(tests.env("OCHRE_PLANT", "all"), tally)
 }
 
 fn partitions(_: &mut Tally) -> Result<()> {
-    cargo::build_server()?;
     let mut script = Command::new("python3");
     script.arg(root().join("tests/conformance/partitions/run.py"));
-    succeed(script.arg(cargo::target_dir().join("debug/ochre-server")))?;
+    succeed(script.arg(Optimized.build_server()?))?;
     succeed(script.arg(install::peers_bin()?.join("valkey-server")).arg("sentinel:1"))
 }
 
@@ -367,12 +390,12 @@ fn pods(_: &mut Tally) -> Result<()> {
 
 fn pods_script() -> Result<Command> {
     install::pod_testers()?;
-    cargo::build_server()?;
+    Optimized.build_server()?;
 
     // Debian's PyYAML belongs to Debian's Python.
     let mut script = Command::new("/usr/bin/python3");
     script.arg(root().join("tests/conformance/partitions/pods.py"));
-    script.arg(cargo::target_dir().join("debug")).env("PATH", install::search_path()?);
+    script.arg(Optimized.dir()).env("PATH", install::search_path()?);
     Ok(script)
 }
 
@@ -389,17 +412,18 @@ fn upgrade(tally: &mut Tally) -> Result<()> {
 
 /// Tests files and replication between this build and another one.
 fn exchange_data(other_server: &Path, tally: &mut Tally) -> Result<()> {
-    let mut test = conformance(&["data_moves_to_another_build_and_back"])?;
-    count_tests(test.arg("--ignored").env("OCHRE_OTHER_SERVER", other_server), tally)
+    let mut test = conformance_of(&["upgrade"], &[])?;
+    count_tests(test.env("OCHRE_OTHER_SERVER", other_server), tally)
 }
 
 fn portable(tally: &mut Tally) -> Result<()> {
-    const SELECTION: &str = "--workspace --features ochre-os/portable";
+    const FEATURE: &str = "--features ochre-os/portable";
     lint("-p ochre-os --features portable")?;
-    cargo::run(&format!("build {SELECTION} --bins --tests --quiet"))?;
+    succeed(&mut Optimized.command(&format!("build {FEATURE} --bins --quiet")))?;
 
-    let mut tests = cargo::command(&format!("test {SELECTION} --tests --no-fail-fast --"));
-    count_tests(tests.arg(TEST_THREADS).env("OCHRE_TIER", "first"), tally)
+    let programs = &format!("--workspace {FEATURE} --tests");
+    let selection = Selection { profile: Optimized, programs, steps: WITHOUT_PEERS, words: &[] };
+    count_tests(&mut selection.command()?, tally)
 }
 
 /// The conformance tests for an emulated server. They measure neither its time nor its memory.
@@ -412,14 +436,12 @@ fn arm(tally: &mut Tally) -> Result<()> {
     }
 
     let server = platforms::arm_server(4 << 10)?;
-    let mut tests = conformance(EMULATED)?;
-    count_tests(tests.env("OCHRE_SERVER", server).env("OCHRE_TIER", "first"), tally)?;
+    count_tests(conformance(EMULATED)?.env("OCHRE_SERVER", server), tally)?;
 
-    let mut tests =
-        platforms::cross(platforms::ARM, "test --workspace --lib --no-fail-fast --quiet");
+    let words = "test --workspace --profile=optimized --lib --no-fail-fast";
+    let mut tests = platforms::cross(platforms::ARM, words);
     // With all its cases, one property test takes minutes under the emulator.
-    tests.env("PROPTEST_CASES", "16");
-    count_tests(tests.env("OCHRE_TIER", "first"), tally)
+    count_tests(tests.env("PROPTEST_CASES", "16"), tally)
 }
 
 fn instructions(_: &mut Tally) -> Result<()> {
@@ -433,7 +455,8 @@ fn instructions(_: &mut Tally) -> Result<()> {
 fn sanitizer(tally: &mut Tally) -> Result<()> {
     // Naming the target keeps the flags from applying to build scripts and macros.
     let target = format!("--target={}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut tests = cargo::nightly(&format!("test -p ochre-script --lib --quiet {target}"));
+    let mut tests =
+        cargo::nightly(&format!("test -p ochre-script --profile=optimized --lib {target}"));
     tests.arg("--target-dir").arg(cargo::target_dir().join("sanitizer"));
     crate::fuzz::sanitize(&mut tests, "");
     // Checked frames are several times as large.
@@ -473,7 +496,6 @@ fn workflows(_: &mut Tally) -> Result<()> {
 /// Runs the tests in which the server runs commands without a client: from files and links.
 fn no_default_user(tally: &mut Tally) -> Result<()> {
     let mut tests = conformance(&["scripts::function", "persistence::", "replication::roles"])?;
-    tests.args(["--skip", BUCKETS]).env("OCHRE_TIER", "full");
     count_tests(tests.env("OCHRE_DEFAULT_USER", "off"), tally)
 }
 
@@ -491,7 +513,7 @@ fn syncs(tally: &mut Tally) -> Result<()> {
         for names in names.chunks(3) {
             let output = conformance(names)?.env("OCHRE_SKIP_SYNC", &call).output()?;
             let output = String::from_utf8_lossy(&output.stdout);
-            if let Some(line) = output.lines().find(|line| line.ends_with("... FAILED")) {
+            if let Some(line) = output.lines().find(|line| line.contains("... FAILED")) {
                 println!("without the fsync at {call}: {line}");
                 tally.passed += 1;
                 continue 'calls;
@@ -503,14 +525,12 @@ fn syncs(tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
-/// The conformance module that needs a server with the feature `object-stores`.
-const BUCKETS: &str = "persistence::buckets::";
-
 /// Builds a server with the features of the packages, and returns its path.
 fn packaged_server() -> Result<PathBuf> {
-    cargo::run("build -p ochre-server --features object-stores,shapes --quiet")?;
+    let features = "--features object-stores,shapes";
+    cargo::run(&format!("build -p ochre-server --profile=optimized {features} --quiet"))?;
     // The next build of the usual server replaces this binary, so the tests get a copy.
-    let server = cargo::target_dir().join("debug/ochre-server-packaged");
+    let server = Optimized.dir().join("ochre-server-packaged");
     std::fs::copy(server.with_file_name("ochre-server"), &server)?;
     Ok(server)
 }
@@ -518,36 +538,24 @@ fn packaged_server() -> Result<PathBuf> {
 fn buckets(tally: &mut Tally) -> Result<()> {
     lint("-p ochre-backup -p ochre-server --features object-stores,in-process")?;
     let server = packaged_server()?;
-    let mut tests = conformance(&[BUCKETS])?;
-    tests.env("OCHRE_SERVER", server).env("OCHRE_TEST_BUCKETS", "1");
-    count_tests(tests.env("OCHRE_TIER", "full"), tally)
+    count_tests(conformance_of(&["buckets"], &[])?.env("OCHRE_SERVER", server), tally)
 }
 
 fn redis_py(tally: &mut Tally) -> Result<()> {
     let server = packaged_server()?;
-    let mut tests = conformance(&["frameworks::redis_py"])?;
-    tests.args(["--ignored", "--show-output"]).env("OCHRE_SERVER", server);
-    count_tests(tests.env("OCHRE_TIER", "full"), tally)
+    let mut tests = conformance_of(&["redis-py"], &[])?;
+    count_tests(tests.arg("--show-output").env("OCHRE_SERVER", server), tally)
 }
-
-/// The name of the modules with Java and Go clients, in the conformance tests and in the kit's.
-const JAVA_AND_GO: &str = "java_and_go::";
-
-/// The module that runs Sidekiq, PHP sessions, dramatiq and django-cacheops.
-const APPLICATIONS: &str = "clients::applications::";
 
 /// A test may run a JVM and up to six servers, so they run one at a time.
-fn clients(module: &str, tally: &mut Tally) -> Result<()> {
-    cargo::build_server()?;
-    let mut tests = cargo::command("test --workspace --test * --no-fail-fast -- --test-threads=1");
-    count_tests(tests.args(["--show-output", module]).env("OCHRE_TIER", "full"), tally)
+fn clients(step: &str, tally: &mut Tally) -> Result<()> {
+    let programs = "--workspace --test *";
+    let selection = Selection { profile: Optimized, programs, steps: &[step], words: &[] };
+    count_tests(second_tier(&selection)?.args(["--test-threads=1", "--show-output"]), tally)
 }
 
-const BAD_DAY: &str = "cluster::bad_day::";
-
 fn bad_day(tally: &mut Tally) -> Result<()> {
-    let mut tests = conformance(&[BAD_DAY])?;
-    count_tests(tests.env("OCHRE_BAD_DAY_SECONDS", "600").env("OCHRE_TIER", "full"), tally)
+    count_tests(&mut conformance_of(&["bad-day"], &[])?, tally)
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {
@@ -559,7 +567,7 @@ fn databases(tally: &mut Tally) -> Result<()> {
 
 /// The feature `shuttle` replaces the synchronization primitives, so these crates are built again.
 fn interleavings(tally: &mut Tally) -> Result<()> {
-    let mut tests = cargo::command("test --test shuttle --no-fail-fast");
+    let mut tests = cargo::command("test --profile=optimized --test shuttle --no-fail-fast");
     for name in ["ochre-base", "ochre-keyspace", "ochre-engine"] {
         tests.args(["-p", name, "--features", &format!("{name}/shuttle")]);
     }

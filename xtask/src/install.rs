@@ -1,7 +1,8 @@
 //! Installs what the tests need, by package name. Prints nothing if everything is present.
 //!
-//! The first tier needs Debian's packages alone. The second tier's peers and tools go into
-//! `PEERS_DIR`, by default `~/.cache/peers`: each into a directory of its own, with a link in `bin`.
+//! `cargo test` needs nothing, and the rest of the first tier only Debian's packages. The second tier's
+//! peers and tools go into `PEERS_DIR`, by default `~/.cache/peers`: each into a directory of its own,
+//! with a link in `bin`.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -15,21 +16,18 @@ use crate::output_of;
 
 /// Programs that the first tier runs, with the Debian packages that provide them.
 const FIRST_TIER: &[(&str, &str)] = &[
-    ("redis-server", "redis-server"),
-    ("redis-sentinel", "redis-sentinel"),
-    ("redis-cli", "redis-tools"),
     ("python3", "python3"),
     ("node", "nodejs"),
     ("npm", "npm"),
-    ("cc", "gcc"),
-    ("c++", "g++"),
-    ("make", "make"),
     ("tmux", "tmux"),
     ("chromium", "chromium"),
 ];
 
 /// Programs that only the second tier runs, with their Debian packages.
 const SECOND_TIER: &[(&str, &str)] = &[
+    ("redis-server", "redis-server"),
+    ("redis-sentinel", "redis-sentinel"),
+    ("redis-cli", "redis-tools"),
     ("pg_lsclusters", "postgresql"),
     ("tclsh", "tcl"),
     ("promtool", "prometheus"),
@@ -76,6 +74,10 @@ pub(crate) fn both_tiers() -> Result<()> {
     }
     debian_packages(&missing)?;
 
+    // Any patch release will do, but other minor versions answer differently.
+    let redis = output_of(Command::new("redis-server").arg("--version"))?;
+    ensure!(redis.contains("v=7.0."), "the second tier needs Debian 12's Redis 7.0, not {redis}");
+
     fs::create_dir_all(peers_bin()?)?;
     for (prefix, family, version) in CONDA_PEERS {
         let links =
@@ -91,6 +93,11 @@ pub(crate) fn both_tiers() -> Result<()> {
     }
     redis_stack()?;
     nightly_components()
+}
+
+/// Whether [`both_tiers`] has run on this machine. Redis Stack is the last peer that it installs.
+pub(crate) fn has_peers() -> Result<bool> {
+    Ok(peers_bin()?.join("redis-stack-server").exists())
 }
 
 /// Installs what `cargo xtask dist` needs.

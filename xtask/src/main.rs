@@ -11,6 +11,7 @@ mod older;
 mod pages;
 mod platforms;
 mod report;
+mod selection;
 mod syncs;
 mod tidy;
 mod upstream;
@@ -21,9 +22,9 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, ensure};
 
 const USAGE: &str = "\
-cargo xtask check             format, tidy, lints and unit tests: before each commit
-cargo xtask test NAME..       tests of the whole server whose names contain these words; builds the server first
-cargo xtask ci [--install]    the first tier; --install first installs the Debian packages that it needs
+cargo xtask check             format, tidy, lints and `cargo test`: before each commit
+cargo xtask test NAME..       tests of the whole server whose names contain these words, with the peers if they are installed
+cargo xtask ci [--install]    the first tier, which begins with `cargo test`; --install first installs the Debian packages that it needs
 cargo xtask ci --full         both tiers; installs what they need, and skips nothing for lack of a peer or a tool
 cargo xtask ci STAGE..        the named stages or steps alone; --list names them
 cargo xtask install           install the peers and the tools of both tiers
@@ -44,14 +45,11 @@ fn main() -> ExitCode {
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let result = match words[..] {
         ["ci"] => ci::first_tier(),
-        ["ci", "--install"] => {
-            cargo::disable_incremental_builds();
-            install::first_tier().and_then(|()| ci::first_tier())
-        }
+        ["ci", "--install"] => install::first_tier().and_then(|()| ci::first_tier()),
         ["ci", "--full"] => ci::both_tiers(),
         ["ci", "--list"] => ci::list(),
         ["ci", ref stages @ ..] => ci::named(stages),
-        ["check"] => ci::named(&["lint", "unit"]),
+        ["check"] => ci::named(&["lint", "test"]),
         ["test", ref names @ ..] => ci::test(names),
         ["install"] => install::both_tiers(),
         ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),
@@ -105,10 +103,11 @@ fn output_of(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// A command's program and arguments, for messages.
+/// A command's program and first arguments, for messages. Some commands name a thousand tests.
 fn shown(command: &Command) -> String {
+    const WORDS_MAX: usize = 16;
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
-    let words = std::iter::once(program).chain(command.get_args());
+    let words = std::iter::once(program).chain(command.get_args()).take(WORDS_MAX);
     Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ")
 }
 

@@ -43,10 +43,9 @@ pub(crate) fn check_macos() -> Result<()> {
 /// Builds the server for ARM. Returns a script that runs it under the emulator, with pages of this size.
 pub(crate) fn arm_server(page_bytes: u32) -> Result<PathBuf> {
     install::arm_tools()?;
-    // Selecting a test gives all crates the features that they have in the unit tests.
-    succeed(&mut cross(ARM, "build --workspace --bin ochre-server --test footprint --quiet"))?;
+    succeed(&mut cross(ARM, "build --workspace --profile=optimized --bin ochre-server --quiet"))?;
 
-    let server = target_dir().join(ARM).join("debug/ochre-server");
+    let server = target_dir().join(ARM).join("optimized/ochre-server");
     let script = target_dir().join("ochre-server");
     install::write_wrapper(&script, &format!("{EMULATOR} -p {page_bytes} {server:?} \"$@\""))?;
     Ok(script)

@@ -1,10 +1,14 @@
-//! The last lines of a run: each stage's time, and the tests that passed, failed and were skipped.
+//! The last lines of a run: the slowest tests, each stage's time, and the tests that passed, failed and
+//! were skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Instant;
 
 use anyhow::Result;
+
+/// The number of slow tests that a report names.
+const SLOWEST: usize = 20;
 
 /// The results of some tests. Each test is counted once: as passed, failed or skipped.
 #[derive(Debug, Default)]
@@ -18,6 +22,10 @@ pub(crate) struct Tally {
     panicking: Option<String>,
     /// Numbers of tests that were left out in whole or in part, by reason.
     pub(crate) skipped: BTreeMap<String, usize>,
+    /// The names and reasons of ignored tests. They count as skipped unless another step runs them.
+    ignored: Vec<(String, String)>,
+    /// The seconds and the name of each test that has run.
+    times: Vec<(f64, String)>,
 }
 
 impl Tally {
@@ -33,6 +41,8 @@ impl Tally {
         self.passed += other.passed;
         self.failed.extend(other.failed);
         self.panics.extend(other.panics);
+        self.ignored.extend(other.ignored);
+        self.times.extend(other.times);
         for (reason, tests) in &other.skipped {
             self.skip(reason, *tests);
         }
@@ -42,17 +52,48 @@ impl Tally {
     pub(crate) fn read_test_output(&mut self, line: &str) {
         self.read_panic(line);
         if let Some(counts) = line.strip_prefix("test result: ") {
-            let count = |kind| {
-                let number = counts.split(';').find_map(|part| part.strip_suffix(kind));
-                number.and_then(|text| text.split_whitespace().last()?.parse().ok()).unwrap_or(0)
-            };
-            self.passed += count(" passed");
-            self.skip("marked as ignored", count(" ignored"));
+            let passed = counts.split(';').find_map(|part| part.strip_suffix(" passed"));
+            let passed = passed.and_then(|text| text.split_whitespace().last()?.parse().ok());
+            self.passed += passed.unwrap_or(0);
         } else if let Some(name) = line.strip_suffix(" --- FAILED") {
             self.failed.push(name.to_owned());
-        } else if let Some(name) = line.strip_suffix(" ... FAILED") {
-            self.failed.push(name.trim_start_matches("test ").to_owned());
+        } else if let Some(line) = line.strip_prefix("test ")
+            && let Some((name, result)) = line.split_once(" ... ")
+        {
+            self.read_result(name, result);
         }
+    }
+
+    /// Reads the result of one test, such as `ok <0.120s>` or `ignored, slow`.
+    fn read_result(&mut self, name: &str, result: &str) {
+        if let Some(reason) = result.strip_prefix("ignored") {
+            let reason = reason.strip_prefix(", ").unwrap_or("marked as ignored");
+            self.ignored.push((name.to_owned(), reason.to_owned()));
+            return;
+        }
+        if result.starts_with("FAILED") {
+            self.failed.push(name.to_owned());
+        }
+
+        let time = result.split_once(" <").and_then(|(_, time)| time.strip_suffix("s>"));
+        if let Some(seconds) = time.and_then(|time| time.parse().ok()) {
+            self.times.push((seconds, name.to_owned()));
+        }
+    }
+
+    /// Counts the ignored tests that have not run as skipped.
+    fn skip_ignored(&mut self) {
+        for (name, reason) in BTreeSet::from_iter(std::mem::take(&mut self.ignored)) {
+            if !self.times.iter().any(|(_, other)| *other == name) {
+                self.skip(&reason, 1);
+            }
+        }
+    }
+
+    /// One line for each test, with the slowest first.
+    fn times(&mut self) -> Vec<String> {
+        self.times.sort_by(|a, b| b.0.total_cmp(&a.0));
+        self.times.iter().map(|(seconds, name)| format!("{seconds:>7.2} s  {name}\n")).collect()
     }
 
     /// Keeps the line if it is one of the first of a panic.
@@ -150,7 +191,16 @@ impl Report {
     }
 
     /// Prints the report. `not_run` names the stages that were left out.
-    pub(crate) fn finish(self, not_run: &[&str]) -> Result<()> {
+    pub(crate) fn finish(mut self, not_run: &[&str]) -> Result<()> {
+        self.total.skip_ignored();
+        let times = self.total.times();
+        if !times.is_empty() {
+            let file = crate::cargo::target_dir().join("test-times.txt");
+            std::fs::write(&file, times.concat())?;
+            println!("\n== the slowest tests ({} has all)", file.display());
+            print!("{}", times[..times.len().min(SLOWEST)].concat());
+        }
+
         println!("\n== summary");
         for line in &self.lines {
             println!("{}", line.trim_end());
@@ -182,7 +232,10 @@ mod tests {
     fn the_report_counts_each_test_once() {
         let mut tally = Tally::default();
         for line in [
-            "test a::b ... FAILED",
+            "test a::b ... FAILED <0.5s>",
+            "test e ... ignored, needs a peer",
+            "test f ... ignored, slow",
+            "test f ... ok <12.25s>",
             "c::d --- FAILED",
             "test result: FAILED. 10 passed; 2 failed; 1 ignored; 0 measured; 3 filtered out",
             "test result: ok. 5 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out",
@@ -190,6 +243,9 @@ mod tests {
             tally.read_test_output(line);
         }
         tally.read_skip_log("x\tno peer\nx\tno peer\ny\tno tool\ny\tno peer\na::b\tno peer\n");
+        tally.skip_ignored();
+        assert_eq!(tally.times(), ["  12.25 s  f\n", "   0.50 s  a::b\n"]);
+        assert_eq!(tally.skipped["needs a peer"], 1);
         assert_eq!(tally.to_string(), "13 passed, 2 failed, 3 skipped");
         assert_eq!(tally.failed, ["a::b", "c::d"]);
         assert_eq!(tally.skipped["no peer; no tool"], 1);

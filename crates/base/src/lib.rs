@@ -2,6 +2,7 @@
 
 pub mod backlen;
 pub mod buffer;
+pub mod cases;
 pub mod clock;
 pub mod compat;
 pub mod glob;

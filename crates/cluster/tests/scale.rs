@@ -202,6 +202,7 @@ fn first_files(primaries: usize, count: usize) -> Vec<String> {
 
 /// `OCHRE_SIM_NODES` is the number of nodes.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_large_cluster_stays_up_and_fails_over() {
     let nodes = std::env::var("OCHRE_SIM_NODES").map_or(100, |text| text.parse().unwrap());
     let figures = run(nodes, &Config::default()).unwrap();
@@ -210,6 +211,7 @@ fn a_large_cluster_stays_up_and_fails_over() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 #[cfg(debug_assertions)]
 fn gossip_alone_does_not_renew_a_lease() {
     // This much gossip saves as large a share of the PINGs as the default does in a larger cluster.

@@ -26,7 +26,6 @@ pub mod report;
 pub mod request;
 pub mod session;
 pub mod state;
-#[cfg(feature = "testing")]
 pub mod testing;
 pub mod version;
 pub mod worker;

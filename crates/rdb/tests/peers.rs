@@ -1,6 +1,6 @@
 //! R4.1: files from real servers are read, rewritten, and loaded back into the same server.
 //!
-//! Requires Redis 7.0. Newer servers belong to the second tier: see `ochre_testkit::skip`.
+//! These tests need real servers, so they belong to the second tier.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -92,9 +92,6 @@ fn rewrite(from: &std::path::Path, to: &std::path::Path, dialect: Dialect) -> (u
 }
 
 fn there_and_back(peer: &Program, dialect: Dialect, options: &[&str]) {
-    if !peer.is_available() {
-        return;
-    }
     let options = [&["--enable-debug-command", "yes"], options].concat();
     let server = Server::start(peer, &options);
     let mut client = server.client();
@@ -118,6 +115,7 @@ fn there_and_back(peer: &Program, dialect: Dialect, options: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_is_compatible_with_redis_7() {
     there_and_back(&Program::Redis7, Dialect::REDIS_7_0, &[]);
     let lfu = ["--maxmemory-policy", "allkeys-lfu", "--rdbcompression", "no"];
@@ -125,6 +123,7 @@ fn data_is_compatible_with_redis_7() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_is_compatible_with_redis_8() {
     there_and_back(&Program::Redis8, Dialect::REDIS_8, &[]);
     let lru = ["--maxmemory-policy", "allkeys-lru", "--rdbchecksum", "no"];
@@ -134,6 +133,7 @@ fn data_is_compatible_with_redis_8() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_is_compatible_with_valkey_9() {
     there_and_back(&Program::Valkey9, Dialect::VALKEY_9, &[]);
 }

@@ -170,6 +170,7 @@ fn a_server_is_dropped_under_load() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_fatal_error_stops_only_its_own_server() {
     let dir = TempDir::new("full");
     let files = dir.0.join("appendonlydir");

@@ -37,6 +37,7 @@ fn use_one() -> (u128, u128) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_dropped_server_leaks_almost_nothing() {
     // The first server initializes shared state.
     use_one();

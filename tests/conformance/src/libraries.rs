@@ -9,8 +9,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ochre_testkit::server::{in_path, peer_binary};
-use ochre_testkit::skip::may_use;
+use ochre_testkit::server::peer_binary;
 
 /// The directory of the client programs.
 pub fn scripts() -> PathBuf {
@@ -132,11 +131,6 @@ pub fn python_script(script: &str) -> Command {
     let mut python = Command::new("python3");
     python.arg(scripts().join(script));
     python
-}
-
-/// Whether this tier runs the Java and Go clients. If not, the check is recorded as skipped.
-pub fn has_java_and_go() -> bool {
-    may_use("Maven with Go", in_path("mvn").is_some() && peer_binary(GO).is_some())
 }
 
 /// The command that runs `java` with the pinned libraries and the classes of `clients/java`.

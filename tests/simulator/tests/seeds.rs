@@ -4,6 +4,7 @@
 
 use std::process::Command;
 
+use ochre_base::cases;
 use ochre_simulator::planted::{self, PLANTED_ON_KUBERNETES};
 
 /// The faults that the first tier tries. Few seeds find them.
@@ -19,18 +20,20 @@ fn simulate(options: &str) -> (bool, String) {
 
 #[test]
 fn seeds_pass_and_are_reproducible() {
-    let (has_passed, text) = simulate("--from 0 --count 50 --twice");
+    let (has_passed, text) = simulate(&format!("--from 0 --count {} --twice", cases::count(50)));
     assert!(has_passed, "{text}");
 }
 
 #[test]
 fn seeds_on_kubernetes_pass_and_are_reproducible() {
-    let (has_passed, text) = simulate("--kubernetes --from 18 --count 8 --twice");
+    let (has_passed, text) =
+        simulate(&format!("--kubernetes --from 18 --count {} --twice", cases::count(8)));
     assert!(has_passed, "{text}");
 }
 
 /// `OCHRE_PLANT=all` tries all of them.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn random_seeds_find_planted_faults() {
     let count = if std::env::var_os("OCHRE_PLANT").is_some() { usize::MAX } else { QUICK };
     for (fault, topology, rules, from) in planted::all().take(count) {

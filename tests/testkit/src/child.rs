@@ -7,6 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use ochre_os::process::{SIGINT, SIGKILL, SIGTERM};
 use ochre_os::simulation::{Exit, FIRST_PID, ProcessId, Simulation};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::raw::wait_until;
 use crate::simulation;
@@ -61,7 +62,7 @@ impl Child {
     /// Sends a signal, such as `-STOP`. A `-STOP` has taken effect when this returns.
     pub fn signal(&self, name: &str) {
         let Self::Simulated(simulation, process) = *self else {
-            return signal_real(self.id(), name);
+            return signal(self.id(), name);
         };
         match name {
             "-STOP" => simulation.stop_process(process),
@@ -73,10 +74,20 @@ impl Child {
     }
 }
 
-fn signal_real(pid: u32, name: &str) {
-    let status = Command::new("kill").args([name, &pid.to_string()]).status();
-    assert!(status.is_ok_and(|status| status.success()), "kill {name} {pid} has failed");
-    if name != "-STOP" {
+/// Sends a signal, such as `-STOP`, to a real process. A `-STOP` has taken effect when this returns.
+pub fn signal(pid: u32, name: &str) {
+    let signal = match name {
+        "-CONT" => Signal::CONT,
+        "-HUP" => Signal::HUP,
+        "-INT" => Signal::INT,
+        "-KILL" => Signal::KILL,
+        "-STOP" => Signal::STOP,
+        "-TERM" => Signal::TERM,
+        _ => panic!("no test knows the signal {name}"),
+    };
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a process ID");
+    kill_process(process, signal).unwrap_or_else(|error| panic!("kill {name} {pid}: {error}"));
+    if signal != Signal::STOP || !cfg!(target_os = "linux") {
         return;
     }
     // The other threads run on until the kernel has scheduled the one that got the signal.

@@ -11,10 +11,10 @@
 //! * [`sample`]: a key of every type, and arbitrary commands on them;
 //! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
-//! * `transcript`: the recorded replies that stand in for such a server;
+//! * [`transcript`]: the recorded replies that stand in for such a server;
 //! * [`linear`], [`model`]: a checker of recorded histories, and its sequential model;
 //! * [`simulation`], [`child`], [`time`]: the same test on real or on simulated processes;
-//! * [`skip`]: the one way to leave a check out, so that it is counted.
+//! * [`tier`]: what a test may use in `cargo test`, and what only in the second tier.
 //!
 //! Any error fails the test: the functions panic with the request, the reply and, through
 //! [`server::Server`], the process's log. Functions that return errors say so.
@@ -36,9 +36,9 @@ pub mod sample;
 pub mod scenario;
 pub mod server;
 pub mod simulation;
-pub mod skip;
+pub mod tier;
 pub mod time;
-mod transcript;
+pub mod transcript;
 
 pub use access::{NO_PASSWORD, login, login_options, set_login};
 pub use dir::TempDir;

@@ -32,7 +32,6 @@ use crate::server::{Program, Server};
 use crate::transcript::Transcript;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 /// Maximum differences displayed per script.
@@ -105,10 +104,10 @@ impl Pair {
         Pair::new(oracle, options, own, None)
     }
 
-    /// Like [`Pair::start_as`], but the other server's replies may come from a transcript in
-    /// `dir`, so it need not be installed. The test must send the same commands in every run.
-    pub fn recorded(dir: &Path, oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
-        Pair::new(oracle, options, own, Some(Transcript::next(dir, oracle)))
+    /// Like [`Pair::start_as`], but the other server's replies may come from a transcript,
+    /// so it need not be installed. The test must send the same commands in every run.
+    pub fn recorded(oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
+        Pair::new(oracle, options, own, Some(Transcript::next()))
     }
 
     fn new(
@@ -136,12 +135,6 @@ impl Pair {
         &mut self.ours
     }
 
-    /// The Redis or Valkey server that Ochre is compared with.
-    pub fn theirs(&mut self) -> &mut Server {
-        assert!(self.transcript.is_none(), "a recorded pair has only `Pair::client`");
-        self.theirs.as_mut().expect("a real server")
-    }
-
     /// The name of the server that Ochre is compared with.
     pub fn their_name(&self) -> &str {
         &self.their_name
@@ -162,17 +155,23 @@ impl Pair {
 
     /// The two connections of a named client.
     pub fn client(&mut self, name: &str) -> (&mut Client, &mut Client) {
-        let (ours, theirs) = self.clients.entry(name.to_owned()).or_insert_with(|| {
-            let port = self.theirs.as_ref().map(Server::port);
-            let mut pair =
-                (self.ours.client(), Client::of_reference(port, self.transcript.clone()));
-            if self.resp == Resp::Three {
-                pair.0.cmd(&["HELLO", "3"]);
-                pair.1.cmd(&["HELLO", "3"]);
-            }
-            pair
-        });
+        if !self.clients.contains_key(name) {
+            self.clients.insert(name.to_owned(), self.connect().into());
+        }
+        let (ours, theirs) = self.clients.get_mut(name).expect("it has just been inserted");
         (ours, theirs)
+    }
+
+    /// Two new connections that belong to the caller: to Ochre, and to the other server.
+    pub fn connect(&self) -> [Client; 2] {
+        let port = self.theirs.as_ref().map(Server::port);
+        let mut both = [self.ours.client(), Client::of_reference(port, self.transcript.clone())];
+        if self.resp == Resp::Three {
+            for client in &mut both {
+                client.cmd(&["HELLO", "3"]);
+            }
+        }
+        both
     }
 
     /// Runs a script in the language described in the module documentation.

@@ -215,6 +215,18 @@ impl Client {
 
     /// Reads until the server closes the connection.
     pub fn until_closed(&mut self) -> Vec<u8> {
+        if let Some(mut played) = self.transcript().filter(|it| it.age_ms().is_some()) {
+            return played.play().bytes().unwrap_or_default().to_vec();
+        }
+
+        let bytes = self.receive_until_closed();
+        if let Some(mut transcript) = self.transcript() {
+            transcript.note_reply(&Value::Bulk(bytes.clone()));
+        }
+        bytes
+    }
+
+    fn receive_until_closed(&mut self) -> Vec<u8> {
         let deadline = Instant::now() + self.timeout;
         loop {
             match self.more(deadline) {

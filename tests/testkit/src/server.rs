@@ -21,6 +21,7 @@ use crate::access::{self, Access};
 use crate::child::Child;
 use crate::port::free_port;
 use crate::raw::{Client, TIMEOUT};
+use crate::tier;
 use crate::time::{Instant, sleep};
 use std::fs::{self, File};
 use std::io;
@@ -42,7 +43,7 @@ const LOG_TAIL_BYTES: usize = 6000;
 pub enum Program {
     /// The server of this repository.
     Ochre,
-    /// Debian's redis-server 7.0.15, from PATH.
+    /// `redis-server`, which is 7.0.15 in Debian 12.
     Redis7,
     /// `valkey-server`, 9.1, from the directory of peer binaries or PATH.
     Valkey9,
@@ -63,7 +64,7 @@ impl Program {
         // A relative path would break, because the server runs in its own directory.
         let path = match self {
             Program::Ochre => ochre_binary(),
-            Program::Redis7 => in_path("redis-server"),
+            Program::Redis7 => peer_binary("redis-server"),
             Program::Valkey9 => peer_binary("valkey-server"),
             Program::Redis8 => peer_binary("redis8-server"),
             Program::Redis(name) => peer_binary(&format!("{name}-server")),
@@ -72,12 +73,16 @@ impl Program {
         std::path::absolute(path?).ok()
     }
 
-    /// Whether a test can run this program. If it cannot, the check is recorded as skipped: see
-    /// [`skip`](crate::skip). Ochre and Debian's Redis are never skipped: their start fails instead.
-    #[must_use]
-    pub fn is_available(&self) -> bool {
-        matches!(self, Program::Ochre | Program::Redis7)
-            || crate::skip::may_use(&self.name(), self.find().is_some())
+    /// Ochre, and in the second tier also `peers`. For a test that holds for all of them.
+    pub fn ochre_and(peers: &[Program]) -> Vec<Program> {
+        let peers = if tier::is_second() { peers } else { &[] };
+        [&[Program::Ochre], peers].concat()
+    }
+
+    /// Redis 7.0 in the second tier, and Ochre otherwise. For the other server of a test, such as
+    /// the primary of a replica under test, or the reader of a file.
+    pub fn redis7_or_ochre() -> Program {
+        if tier::is_second() { Program::Redis7 } else { Program::Ochre }
     }
 
     /// A short name for messages.
@@ -103,8 +108,7 @@ impl Program {
 
     fn how_to_get(&self) -> &'static str {
         match self {
-            Program::Ochre => "build it first: cargo build -p ochre-server (or set OCHRE_SERVER)",
-            Program::Redis7 => "apt-get install -y redis-server redis-tools",
+            Program::Ochre => "build it first: cargo build (or set OCHRE_SERVER)",
             _ => "`cargo xtask install` installs it (or set PEERS_DIR)",
         }
     }
@@ -143,6 +147,7 @@ fn newer_source(binary: &Path) -> Option<String> {
 
 /// Finds a program in the directory of Redis and Valkey binaries or in PATH.
 pub fn peer_binary(name: &str) -> Option<PathBuf> {
+    tier::check_use_of(name);
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/peers/bin"));
     let dir = std::env::var_os("PEERS_DIR").map(PathBuf::from).or_else(home);
     let in_dir = |dir: PathBuf| {

@@ -45,7 +45,9 @@ pub fn enter(main: Main) -> bool {
     let name = thread.name().expect("the thread of a test has its name");
     let dir = TempDir::new("simulated");
     let mut test = Command::new(std::env::current_exe().expect("the test program has a path"));
-    test.args(["--exact", name, "--nocapture"]).env(MARK, "1").current_dir(dir.path());
+    test.args(["--exact", name, "--include-ignored", "--nocapture"])
+        .env(MARK, "1")
+        .current_dir(dir.path());
     let output = test.output().expect("the test program can be run");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && text.contains(" 1 passed"), "{text}");

@@ -6,9 +6,9 @@
 //!
 //! | situation | the reference is |
 //! |---|---|
-//! | the first tier, or the server is not installed | the transcript. It fails the test if the requests have changed. |
-//! | otherwise | the real server. The transcript is written again if the requests have changed. |
-//! | `OCHRE_RECORD` is set | the real server. The transcript is written again. |
+//! | `cargo test` | the transcript. It fails the test if the requests have changed. |
+//! | the second tier, or `cargo xtask test` with peers | the real server. The transcript is written again if the requests have changed. |
+//! | the same with `OCHRE_RECORD` | the real server. The transcript is written again. |
 //! | `OCHRE_SEED` or `OCHRE_COMMANDS` is set | the real server. No transcript is touched. |
 
 use std::cell::Cell;
@@ -19,9 +19,27 @@ use std::time::UNIX_EPOCH;
 use ochre_resp::parse::{ReplyLimits, ReplyParser};
 use ochre_resp::{Protocol, Reply};
 
-use crate::{Program, Value};
+use crate::Value;
+
+const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/transcripts");
 
 const STALE: &str = "Record it again: `cargo xtask install`, then `cargo xtask test NAME`.";
+
+/// What `observe` has seen of a peer, or its recording. For a comparison that no
+/// [`Pair`](crate::oracle::Pair) can make, such as that of a cluster or of a program's output.
+///
+/// `question` is all that the observation depends on, so that a stale recording is noticed.
+pub fn recorded(question: &str, observe: impl FnOnce() -> Vec<String>) -> Vec<String> {
+    let mut transcript = Transcript::next();
+    transcript.note_request(question.as_bytes());
+    if transcript.played.is_none() {
+        transcript.replies.extend(observe().into_iter().map(|text| Value::Bulk(text.into())));
+    }
+    transcript.finish();
+
+    let text = |value: &Value| String::from_utf8_lossy(value.bytes().unwrap_or_default()).into();
+    transcript.replies.iter().map(text).collect()
+}
 
 /// The recorded replies of one Redis or Valkey server.
 #[derive(Debug)]
@@ -49,18 +67,16 @@ fn now_ms() -> i64 {
 }
 
 impl Transcript {
-    /// Opens the running test's next transcript in `dir`.
-    pub(crate) fn next(dir: &Path, reference: &Program) -> Self {
+    /// Opens the running test's next transcript.
+    pub(crate) fn next() -> Self {
         thread_local!(static COUNT: Cell<u32> = const { Cell::new(0) });
         COUNT.set(COUNT.get() + 1);
         let thread = std::thread::current();
         let test = thread.name().expect("the thread of a test").replace("::", "/");
-        let path = dir.join(format!("{test}.{}", COUNT.get()));
+        let path = Path::new(DIR).join(format!("{test}.{}", COUNT.get()));
         let mut transcript =
             Self { path, hash: 0xcbf2_9ce4_8422_2325, replies: VecDeque::new(), played: None };
-        let is_real = crate::skip::is_tier("full")
-            || has_other_requests()
-            || !crate::skip::is_tier("first") && reference.find().is_some();
+        let is_real = crate::tier::is_second() || has_other_requests();
         if !is_real {
             let (head, replies) = read(&transcript.path)
                 .unwrap_or_else(|| panic!("{} is missing. {STALE}", transcript.path.display()));

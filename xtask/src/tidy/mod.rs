@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::root;
+use crate::{ci, root, selection};
 
 /// The workspace crates that each crate may depend on, checked against the manifests.
 const EDGES: &[(&str, &[&str])] = &[
@@ -222,6 +222,12 @@ fn file(name: &str, text: &str) -> Vec<String> {
     if !is_test {
         complaints.extend(layers::complaints(name, code));
     }
+    for reason in text.lines().filter_map(|line| line.trim_start().strip_prefix("#[ignore")) {
+        let step = selection::step_of(reason.trim_end_matches("\"]"));
+        if !step.is_some_and(ci::runs_ignored_tests) {
+            complaints.push(format!("{name}: no step runs a test with #[ignore{reason}"));
+        }
+    }
     let must_be_portable = name.starts_with("crates/") && !name.ends_with("/platform/linux.rs");
     if must_be_portable && !is_test && (code.contains("\"/proc/") || code.contains("\"/sys/")) {
         complaints.push(format!("{name}: only `os/platform/linux` may name the files of Linux"));
@@ -244,6 +250,11 @@ mod tests {
         assert!(file("crates/x/src/a.rs", "//! Head.\nfn f() {}\n").is_empty());
         assert_eq!(file("crates/x/src/a.rs", "fn f() {}\n").len(), 1);
         assert_eq!(file("crates/x/src/a.rs", "//! H.\nfn f() { unsafe { g() } }\n").len(), 1);
+
+        let ignored = |attribute| file("tests/a.rs", &format!("//! H.\n{attribute}\n")).len();
+        assert_eq!(ignored(r#"#[ignore = "slow: cargo xtask ci slow"]"#), 0);
+        assert_eq!(ignored(r#"#[ignore = "slow: cargo xtask ci clippy"]"#), 1);
+        assert_eq!(ignored("#[ignore]"), 1);
     }
 
     #[test]

@@ -184,6 +184,5 @@ fn server() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("OCHRE_SERVER") {
         return Ok(path.into());
     }
-    cargo::build_server()?;
-    Ok(cargo::target_dir().join("debug/ochre-server"))
+    cargo::Profile::Optimized.build_server()
 }

@@ -2,6 +2,8 @@
 
 use std::io::Cursor;
 
+use ochre_base::cases;
+
 use super::*;
 use crate::notes::push_position;
 
@@ -88,7 +90,7 @@ fn an_intact_file_yields_its_replication_position() {
 fn no_flipped_bit_changes_or_drops_a_command_unnoticed() {
     let (mut file, _) = unsynced_file();
     let all = writes().concat();
-    for bit in 0..8 * file.len() {
+    for bit in (0..8 * file.len()).step_by(cases::stride()) {
         file[bit / 8] ^= 1 << (bit % 8);
         let found = verdict(&file);
         assert!(is_damaged(&found) || loaded(&file, &found) == all, "bit {bit}");
@@ -101,7 +103,7 @@ fn an_unsynced_file_with_lost_sectors_or_a_lost_end_loads_as_a_prefix() {
     let (whole, _) = unsynced_file();
     let all = writes().concat();
     for hole in (0..whole.len()).step_by(512) {
-        for end in 0..=whole.len() {
+        for end in (0..=whole.len()).step_by(cases::stride()) {
             let mut file = whole[..end].to_vec();
             let without_hole = verdict(&file);
             if without_hole.tail == Tail::Whole

@@ -36,12 +36,11 @@ fn follow_page(path: &Path, ports: [u16; 2]) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
     let peers = [Program::Redis7, Program::Redis("redis88")];
     let pages = ["switch.md", "zh-CN/switch.md"];
-    for (peer, page) in
-        peers.iter().filter(|it| it.is_available()).flat_map(|it| pages.map(|page| (it, page)))
-    {
+    for (peer, page) in peers.iter().flat_map(|it| pages.map(|page| (it, page))) {
         let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
         let servers = [Server::start(peer, &options), Server::ochre(&options)];
         let mut writers = servers.each_ref().map(|server| {

@@ -113,6 +113,7 @@ fn a_cluster_is_made_grown_and_shrunk() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ctrl_c_leaves_a_sound_cluster() {
     // Redis 7.0 takes slots only key by key.
     let world = World::new(&[Program::Ochre, Program::Ochre, Program::Redis7], 0);
@@ -126,13 +127,7 @@ fn ctrl_c_leaves_a_sound_cluster() {
         let mut child = command(CLI, &world.line("reshard", &line)).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
         assert!(output.by_ref().any(|line| line.unwrap().starts_with("Moving slot")));
-        assert!(
-            std::process::Command::new("kill")
-                .args(["-INT", &child.id().to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+        ochre_testkit::child::signal(child.id(), "-INT");
         output.for_each(drop);
         let ended = child.wait_with_output().unwrap();
         assert!(String::from_utf8_lossy(&ended.stderr).contains("Interrupted after"), "{ended:?}");
@@ -171,11 +166,10 @@ fn open_and_uncovered_slots_are_fixed() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn newer_redis_and_valkey_nodes_move_slots_atomically() {
-    for program in
-        [Program::Valkey9, Program::Redis("redis88")].iter().filter(|it| it.is_available())
-    {
-        let world = World::new(&vec![program.clone(); 6], 1);
+    for program in [Program::Valkey9, Program::Redis("redis88")] {
+        let world = World::new(&vec![program; 6], 1);
         let line =
             format!("--cluster-from all --cluster-to {} --cluster-slots 600", id(&world.nodes[0]));
         world.manage("reshard", &line).ends(0, &["atomic", "have moved"]);

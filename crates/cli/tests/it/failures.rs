@@ -137,6 +137,7 @@ fn broken_replies_are_errors() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn every_mode_survives_any_reply() {
     let parts = [
         ":-9223372036854775808",

@@ -30,6 +30,11 @@ fn old_values_return_only_on_request() {
     }
     cli(&server, "--recover last").ends(1, &["Only the snapshot", "Add --inexact"]);
     cli(&server, "--recover last --inexact").ends(0, &["Restored 1 keys"]);
+}
+
+#[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
+fn the_doctor_refuses_redis() {
     cli(&Server::start(&Program::Redis7, &[]), "--doctor").ends(1, &["needs an Ochre server"]);
 }
 

@@ -107,9 +107,11 @@ fn keys_are_ranked() {
 
 #[test]
 fn a_snapshot_is_downloaded_whole_or_not_at_all() {
-    for (program, is_diskless) in
-        [(Program::Ochre, "yes"), (Program::Redis7, "yes"), (Program::Redis7, "no")]
-    {
+    for (program, is_diskless) in [
+        (Program::Ochre, "yes"),
+        (Program::redis7_or_ochre(), "yes"),
+        (Program::redis7_or_ochre(), "no"),
+    ] {
         let server = Server::start(
             &program,
             &["--repl-diskless-sync", is_diskless, "--repl-diskless-sync-delay", "0"],
@@ -120,7 +122,8 @@ fn a_snapshot_is_downloaded_whole_or_not_at_all() {
         cli(&server, &format!("--rdb {file}")).ends(0, &["Transfer finished with success"]);
         server.client().line("ACL SETUSER default -sync");
         cli(&server, &format!("--rdb {file}")).ends(1, &["NOPERM"]);
-        let copy = Server::start(&Program::Redis7, &["--dir", dir.path().to_str().unwrap()]);
+        let copy =
+            Server::start(&Program::redis7_or_ochre(), &["--dir", dir.path().to_str().unwrap()]);
         ochre_testkit::raw::wait_until("the copy has loaded", || {
             copy.client().shown("GET a") == "\"1\""
         });
@@ -128,6 +131,7 @@ fn a_snapshot_is_downloaded_whole_or_not_at_all() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_debugger_of_redis_can_be_used() {
     let server = Server::start(&Program::Redis7, &[]);
     let dir = TempDir::new("cli-ldb");

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use ochre_testkit::server::{in_path, peer_binary};
-use ochre_testkit::{Server, TempDir, skip};
+use ochre_testkit::server::peer_binary;
+use ochre_testkit::{Server, TempDir};
 
 use crate::{CLI, command, run};
 
@@ -132,16 +132,15 @@ fn compare(peer: &Path, more: &str) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_output_equals_that_of_redis_cli_7() {
-    compare(&in_path("redis-cli").unwrap(), "");
+    compare(&peer_binary("redis-cli").unwrap(), "");
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_output_equals_that_of_redis_cli_8_8() {
-    let peer = peer_binary("redis88-cli");
-    if skip::may_use("redis88", peer.is_some()) {
-        compare(&peer.unwrap(), NEWER);
-    }
+    compare(&peer_binary("redis88-cli").unwrap(), NEWER);
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn fill(server: &Server) {
 #[test]
 fn every_kind_of_difference_is_found() {
     let ours = Server::ochre(&[]);
-    let theirs = Server::start(&Program::Redis7, &[]);
+    let theirs = Server::start(&Program::redis7_or_ochre(), &[]);
     fill(&ours);
     fill(&theirs);
     let compare = || cli(&ours, &format!("--compare {}", address(&theirs)));
@@ -103,7 +103,7 @@ fn no_difference_hides_behind_a_summary_a_refusal_or_a_busy_key() {
 
 #[test]
 fn a_replica_under_writes_compares_as_equal() {
-    let theirs = Server::start(&Program::Redis7, &["--repl-diskless-sync-delay", "0"]);
+    let theirs = Server::start(&Program::redis7_or_ochre(), &["--repl-diskless-sync-delay", "0"]);
     let ours = Server::ochre(&["--replicaof", "127.0.0.1", &theirs.port().to_string()]);
     let mut client = theirs.client();
     fill(&theirs);
@@ -126,6 +126,7 @@ fn a_replica_under_writes_compares_as_equal() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
     let server = Server::start(&Program::Redis7, &[]);
     fill(&server);
@@ -146,11 +147,9 @@ fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_check_accepts_the_bundled_types() {
     let stack = Program::Redis("redis-stack");
-    if !stack.is_available() {
-        return;
-    }
     let server = Server::start(&stack, &[]);
     let check = || cli(&server, &format!("--switch-check {}", address(&server)));
     for line in ["JSON.SET j $ 1", "TS.ADD t 1 1", "FT.CREATE i SCHEMA a TEXT", "FT.SUGADD s a 1"] {
@@ -172,6 +171,7 @@ fn the_check_accepts_the_bundled_types() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_and_valkey_pass_the_switch_check_with_their_defaults() {
     let peers = [
         (Program::Ochre, None),
@@ -180,7 +180,7 @@ fn redis_and_valkey_pass_the_switch_check_with_their_defaults() {
         (Program::Redis("redis72"), Some("redis-7.2")),
         (Program::Redis("redis88"), None),
     ];
-    for (program, compat) in peers.iter().filter(|it| it.0.is_available()) {
+    for (program, compat) in &peers {
         let server = Server::start(program, &[]);
         let run = cli(&server, &format!("--switch-check {}", address(&server)));
         let run = run.ends(0, &["Nothing was found"]);

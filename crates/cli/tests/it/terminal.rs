@@ -85,6 +85,7 @@ impl Drop for Terminal {
 }
 
 #[test]
+#[ignore = "needs tmux: cargo xtask ci tools"]
 fn typing_has_hints_completion_and_advice() {
     let terminal = Terminal::open();
     terminal.server.client().line("HSET 购物车:1 茶 2");
@@ -103,6 +104,7 @@ fn typing_has_hints_completion_and_advice() {
 }
 
 #[test]
+#[ignore = "needs tmux: cargo xtask ci tools"]
 fn no_reply_controls_the_terminal() {
     let terminal = Terminal::open();
     let script = r#"eval "local s='\x1b]2;owned\x07' return {s,{ok=s},{err=s}}" 0"#;
@@ -115,6 +117,7 @@ fn no_reply_controls_the_terminal() {
 }
 
 #[test]
+#[ignore = "needs tmux: cargo xtask ci tools"]
 fn long_replies_are_paged_and_large_flushes_need_confirmation() {
     let terminal = Terminal::open();
     terminal.server.client().line("DEBUG POPULATE 100000");
@@ -129,6 +132,7 @@ fn long_replies_are_paged_and_large_flushes_need_confirmation() {
 }
 
 #[test]
+#[ignore = "needs tmux: cargo xtask ci tools"]
 fn ctrl_c_cancels_and_never_exits() {
     let terminal = Terminal::open();
     terminal.enter("blpop list 0").shows(&["Ctrl-C cancels"]).keys(&["C-c"]).answers(&["(nil)"]);
@@ -148,6 +152,7 @@ fn ctrl_c_cancels_and_never_exits() {
 }
 
 #[test]
+#[ignore = "needs tmux: cargo xtask ci tools"]
 fn a_transaction_shows_its_commands_and_its_loss() {
     let terminal = Terminal::open();
     terminal.enter("multi").answers(&["(TX)>"]);

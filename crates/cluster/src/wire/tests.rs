@@ -3,6 +3,8 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use ochre_base::cases;
+
 use super::*;
 use crate::SLOTS;
 
@@ -59,7 +61,7 @@ fn truncated_and_damaged_messages_are_refused_without_harm() {
                 Err(error) => panic!("{error} at {end}"),
             }
         }
-        for at in 0..bytes.len() * 8 {
+        for at in (0..bytes.len() * 8).step_by(cases::stride()) {
             let mut damaged = bytes.to_vec();
             damaged[at / 8] ^= 1 << (at % 8);
             if let Ok(message) = Message::parse(&damaged) {

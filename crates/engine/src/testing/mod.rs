@@ -4,6 +4,8 @@
 //! Everything runs on the test's thread, without sockets. After each step all messages are delivered
 //! and all pending input runs. Keys expire only when a command looks them up. The server's own
 //! behaviour is tested on the real event loop, in `ochre-server`.
+//!
+//! No cargo feature guards this module, because the server and its tests would then be two builds.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_types::capture::Head;
 use ochre_types::hash::Hash;
@@ -390,7 +391,7 @@ proptest! {
 /// complete.
 #[test]
 fn a_snapshot_holds_large_collections_as_they_were_at_its_start() {
-    for seed in 0..150 {
+    for seed in 0..cases::count(150) {
         let mut rng = Rng::new(seed);
         let shards = Shards::new(64);
         for _ in 0..40 {

@@ -4,10 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use ochre_kit::Kit;
+use ochre_testkit::child::signal;
 use ochre_testkit::{Server, login};
 use tokio::time::sleep;
 
-use crate::groups::{Watched, process, says, signal, until_said};
+use crate::groups::{Watched, process, says, until_said};
 use crate::{MS, TIMEOUT, until};
 
 /// What the servers have told the users.
@@ -83,7 +84,7 @@ async fn cut_off_and_killed_primaries_cost_no_lock_and_no_job() {
         }
         until_said(group.primary.port(), "INFO replication", "master_link_status:up").await;
         make_progress(&told).await;
-        signal(second.pid(), "KILL");
+        signal(second.pid(), "-KILL");
         servers.retain(|server| server.port() != second.port());
         promoted(&servers).await;
         make_progress(&told).await;

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use ochre_kit::{Error, Kit, Quota};
+use ochre_testkit::child::signal;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 use tracing::span::{Attributes, Id, Record};
 
-use crate::groups::{kit_of, process, signal, url};
+use crate::groups::{kit_of, process, url};
 use crate::{MS, connect, soon, start, until, until_count};
 
 #[tokio::test]
@@ -83,7 +84,7 @@ async fn errors_name_the_key_and_the_server() {
     let taken = kit.lock("stock:42").acquire().await.unwrap_err().to_string();
     assert!(taken.contains("stock:42") && taken.contains("prefix"), "{taken}");
 
-    signal(server.pid(), "STOP");
+    signal(server.pid(), "-STOP");
     let silent =
         kit.limiter("login", Quota::per_hour(1)).take("ann").await.unwrap_err().to_string();
     assert!(silent.contains("login:ann") && silent.contains(&port), "{silent}");

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_kit::{Cache, Kit};
+use ochre_testkit::child::signal;
 use ochre_testkit::{Server, login};
 use tokio::time::sleep;
 
-use crate::groups::{Cluster, Watched, says, signal, until_said};
+use crate::groups::{Cluster, Watched, says, until_said};
 use crate::{MS, TIMEOUT, soon, until};
 
 /// Slots 3300 and 15495: on the first and on the last primary of a cluster.
@@ -38,7 +39,7 @@ async fn stop_primary(kit: &Kit, primary: &Server, replica: &Server, subscribers
     until_said(primary.port(), &count, "(int) 1").await;
     until_said(replica.port(), "KEYS {b}", FIRST).await;
 
-    signal(primary.pid(), "STOP");
+    signal(primary.pid(), "-STOP");
     sleep(2000 * MS).await;
     let near_hits = cache.stats().near_hits;
     soon(cache.get(&0)).await.unwrap();
@@ -75,7 +76,7 @@ async fn a_stopped_primary_behind_sentinels_is_replaced() {
 async fn a_planned_failover_loses_no_job_and_no_lock() {
     let group = Watched::start(3, 20_000).await;
     let early = group.kit().await;
-    signal(group.sentinels[0].child.id(), "STOP");
+    signal(group.sentinels[0].child.id(), "-STOP");
     let queue = early.queue::<u32>("mail");
     let accepted = Cell::new(0);
     let is_over = Cell::new(false);

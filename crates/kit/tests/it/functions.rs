@@ -64,22 +64,20 @@ async fn javascript_shares_a_lock_a_limit_and_a_queue() {
 }
 
 mod java_and_go {
-    use ochre_conformance::libraries::{go_with, has_java_and_go, java_with};
+    use ochre_conformance::libraries::{go_with, java_with};
 
     use super::share_with;
 
     #[tokio::test]
+    #[ignore = "needs Java and Go: cargo xtask ci java-go"]
     async fn java_shares_a_lock_a_limit_and_a_queue() {
-        if has_java_and_go() {
-            share_with(java_with, "Shop.java").await;
-        }
+        share_with(java_with, "Shop.java").await;
     }
 
     #[tokio::test]
+    #[ignore = "needs Java and Go: cargo xtask ci java-go"]
     async fn go_shares_a_lock_a_limit_and_a_queue() {
-        if has_java_and_go() {
-            share_with(go_with, "shop.go").await;
-        }
+        share_with(go_with, "shop.go").await;
     }
 }
 

@@ -25,21 +25,6 @@ pub(crate) async fn kit_of(server: &Server) -> Kit {
     soon(Kit::connect(&url(server))).await.unwrap()
 }
 
-/// Sends a signal such as `STOP` to a process of the test.
-pub(crate) fn signal(pid: u32, name: &str) {
-    let status = Command::new("kill").args(["-s", name, &pid.to_string()]).status();
-    assert!(status.unwrap().success());
-    if name == "STOP" {
-        // The threads stop one by one. Until then the process may still answer.
-        ochre_testkit::raw::wait_until("all threads have stopped", || {
-            let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-            let mut states =
-                threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
-            states.all(|status| status.contains("State:\tT"))
-        });
-    }
-}
-
 /// Whether the server's reply contains `expected`. A promotion may cut the connection.
 pub(crate) fn says(port: u16, command: &str, expected: &str) -> bool {
     let words = Vec::from_iter(command.split(' '));

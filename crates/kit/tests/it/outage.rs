@@ -2,13 +2,14 @@
 
 use ochre_kit::{Kit, Lock};
 use ochre_server::Ochre;
+use ochre_testkit::child::signal;
 use ochre_testkit::free_port;
 use redis::ConnectionAddr;
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use tokio::time::{Instant, sleep};
 
-use crate::groups::{kit_of, process, signal, url};
+use crate::groups::{kit_of, process, url};
 use crate::{MS, soon};
 
 #[tokio::test]
@@ -67,7 +68,7 @@ async fn a_redlock_survives_a_silent_server() {
     }
     let lock = Lock::redlock(&kits, "job").lease(1500 * MS);
     let guard = soon(lock.acquire()).await.unwrap();
-    signal(servers[0].pid(), "STOP");
+    signal(servers[0].pid(), "-STOP");
     sleep(4000 * MS).await;
     assert!(guard.is_held());
     guard.release().await.unwrap();
@@ -98,7 +99,7 @@ async fn redlock_tokens_grow_although_one_clock_is_ahead() {
 async fn the_waiting_time_covers_a_silent_server() {
     let server = process(&[]);
     let kit = kit_of(&server).await;
-    signal(server.pid(), "STOP");
+    signal(server.pid(), "-STOP");
     // With a paused clock, the times are exact on any machine.
     tokio::time::pause();
     let three = [kit.clone(), kit.clone(), kit.clone()];

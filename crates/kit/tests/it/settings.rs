@@ -3,9 +3,10 @@
 use std::io;
 
 use ochre_kit::{Kit, Quota};
+use ochre_testkit::child::signal;
 use tokio::time::Instant;
 
-use crate::groups::{process, signal, url};
+use crate::groups::{process, url};
 use crate::server::Server;
 use crate::{MS, soon};
 
@@ -50,7 +51,7 @@ async fn the_reply_timeout_limits_every_call() {
     kit.ping().await.unwrap();
     // Jobs have a connection of their own.
     kit.queue("mail").send(&0).await.unwrap();
-    signal(server.pid(), "STOP");
+    signal(server.pid(), "-STOP");
     // With a paused clock, the times are exact on any machine.
     tokio::time::pause();
     let started = Instant::now();

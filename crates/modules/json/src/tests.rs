@@ -1,5 +1,6 @@
 //! Packed documents against `serde_json::Value` as the model.
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use proptest::prelude::*;
 use serde_json::Value;
@@ -245,7 +246,7 @@ fn change_randomly(rng: &mut Rng, json: &mut Json, model: &mut Value) {
 
 #[test]
 fn edits_of_large_documents_agree_with_the_model() {
-    for seed in 0..12 {
+    for seed in 0..cases::count(12) {
         let mut rng = Rng::new(seed);
         let mut model = sized(&mut rng, [7000, 40_000][seed as usize % 2]);
         let mut json = pack(&model);

@@ -404,6 +404,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(ochre_base::cases::count(256) as u32))]
+
         #[test]
         fn changes_and_seeks_agree_with_a_sorted_map(
             changes in prop::collection::vec((1..400_u32, posting()), 0..1500),

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 
 use super::{DIALECTS, facts, loaded, samples};
@@ -142,7 +143,7 @@ fn truncated_and_corrupted_files_are_refused() {
         assert!(right, "cut at {cut}");
     }
     let mut rng = Rng::new(7);
-    for _ in 0..5000 {
+    for _ in 0..cases::count(5000) {
         let mut broken = bytes.clone();
         let at = rng.below(bytes.len() as u64) as usize;
         broken[at] ^= 1 + rng.below(255) as u8;

@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_types::limits::Limits;
 
@@ -13,7 +14,7 @@ use crate::ValueRef;
 use crate::dump::{dump, restore};
 
 /// Number of mutations tried per type.
-const MUTATIONS: usize = 50_000;
+const MUTATIONS: u64 = 50_000;
 /// Byte values with a special meaning in at least one encoding.
 const ODD: [u8; 7] = [0, 0x7F, 0x80, 0xFF, 0xFE, 0xC3, 0x81];
 
@@ -64,7 +65,8 @@ fn every_truncated_payload_is_refused() {
 #[test]
 fn randomly_damaged_payloads_cause_no_panic() {
     let bodies = bodies();
-    let rounds = |kind: u8| MUTATIONS / bodies.iter().filter(|(body, _)| body[0] == kind).count();
+    let mutations = cases::count(MUTATIONS) as usize;
+    let rounds = |kind: u8| mutations / bodies.iter().filter(|(body, _)| body[0] == kind).count();
     let mut rng = Rng::new(0x5EED);
     let limits = [Limits::default(), tiny()];
     for (body, version) in &bodies {

@@ -3,6 +3,7 @@
 
 use std::io::Read;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_types::limits::Limits;
 
@@ -108,7 +109,7 @@ fn skipping_an_old_encoding_stops_at_its_end() {
 fn direct_and_raw_record_decoding_refuse_the_same_corrupt_files() {
     let bytes = file(DIALECTS[2].compress(false), false, "many noise plain");
     let mut rng = Rng::new(7);
-    for _ in 0..3000 {
+    for _ in 0..cases::count(3000) {
         let mut changed = bytes.clone();
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
@@ -117,7 +118,7 @@ fn direct_and_raw_record_decoding_refuse_the_same_corrupt_files() {
         // Trailing bytes, which only one reader examines, are not part of the file.
         assert_eq!(one.is_ok(), other.is_ok(), "byte {at}: {one:?} {other:?}");
     }
-    for end in 0..bytes.len() {
+    for end in (0..bytes.len()).step_by(cases::stride()) {
         assert!(through_records(&bytes[..end], 4).is_err(), "cut at {end}");
     }
 }

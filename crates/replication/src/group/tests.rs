@@ -6,6 +6,8 @@
 
 use std::rc::Rc;
 
+use ochre_base::cases;
+
 use super::*;
 
 const STEPS: usize = 4000;
@@ -450,10 +452,14 @@ fn search(mut seeds: std::ops::Range<u64>) -> Option<(u64, &'static str)> {
 fn no_history_loses_a_write_and_a_majority_always_recovers() {
     let seed = std::env::var("OCHRE_SEED").ok().and_then(|text| text.parse::<u32>().ok());
     let first = u64::from(seed.unwrap_or(0));
-    assert_eq!(search(first..first + if seed.is_some() { 20_000 } else { 300 }), None);
+    assert_eq!(
+        search(first..first + if seed.is_some() { 20_000 } else { cases::count(300) }),
+        None
+    );
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 #[cfg(debug_assertions)]
 fn random_histories_find_each_planted_bug() {
     const PLANTED: &[&str] = &[

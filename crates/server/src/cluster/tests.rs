@@ -188,6 +188,7 @@ impl Drop for Redis {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_node_joins_a_cluster_of_redis() {
     let redis = Redis::start();
     let node = Node::start();

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 
 use super::*;
@@ -157,7 +158,7 @@ impl Subject for OfHash {
 
 #[test]
 fn a_hash_capture_ignores_later_writes() {
-    for seed in 0..TRIALS {
+    for seed in 0..cases::count(TRIALS) {
         let mut hash = Hash::new();
         hash.convert_to_table();
         trial::<OfHash>(seed, Value::Hash(hash), BTreeMap::new());
@@ -215,7 +216,7 @@ impl Subject for OfSet {
 
 #[test]
 fn a_set_capture_ignores_later_writes() {
-    for seed in 0..TRIALS {
+    for seed in 0..cases::count(TRIALS) {
         let mut set = Set::new();
         set.convert_to_table();
         trial::<OfSet>(seed, Value::Set(set), BTreeMap::new());
@@ -278,7 +279,7 @@ impl Subject for OfZset {
 
 #[test]
 fn a_sorted_set_capture_ignores_later_writes() {
-    for seed in 0..TRIALS {
+    for seed in 0..cases::count(TRIALS) {
         let zset = Zset::with_hint(usize::MAX, 0, &Limits::default());
         trial::<OfZset>(seed, Value::Zset(zset), BTreeMap::new());
     }
@@ -364,7 +365,7 @@ impl Subject for OfList {
 
 #[test]
 fn a_list_capture_ignores_later_writes() {
-    for seed in 0..4 * TRIALS {
+    for seed in 0..cases::count(4 * TRIALS) {
         trial::<OfList>(seed, Value::List(List::new()), Vec::new());
     }
 }
@@ -519,7 +520,7 @@ impl Subject for OfStream {
 
 #[test]
 fn a_stream_capture_ignores_later_writes() {
-    for seed in 0..TRIALS / 4 {
+    for seed in 0..cases::count(TRIALS / 4) {
         let model = stream_content(&Stream::new());
         trial::<OfStream>(seed, Value::Stream(Box::default()), model);
     }

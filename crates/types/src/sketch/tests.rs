@@ -1,5 +1,7 @@
 //! The saved forms of all sketches: round trips, and no panic on damaged parts.
 
+use ochre_base::cases;
+
 use super::codec::Put;
 use super::*;
 use proptest::prelude::*;
@@ -59,7 +61,7 @@ fn saved_sketches_load_unchanged() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1024))]
+    #![proptest_config(ProptestConfig::with_cases(cases::count(1024) as u32))]
 
     /// Any sketch that loads is safe to use.
     #[test]

@@ -21,8 +21,8 @@
 //!
 //! Most tests are scripts (see `ochre_testkit::oracle`) that run against Ochre and Redis 8.8, or
 //! Redis Stack for its modules. They compare reply by reply, in RESP2 and RESP3, and for both encodings
-//! of a type. The first tier reads the reference's replies from `transcripts/`. Tests that need a real
-//! process use Debian's redis-server 7.0. Lines with `==>` pin a reply.
+//! of a type. `cargo test` reads the reference's replies from `transcripts/`. Lines with `==>` pin a
+//! reply. `ochre_testkit::tier` says what a test does that needs a real peer.
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -60,9 +60,6 @@ static ALLOCATOR: ochre_server::Allocator = ochre_server::Allocator;
 /// The server that judges the default of `compat`.
 const REDIS: Program = Program::Redis("redis88");
 
-/// The release of Debian's redis-server.
-const REDIS7_VERSION: &str = "7.0.15";
-
 /// Directives that make every collection leave its packed form at once.
 const TINY: &[(&str, &str)] = &[
     ("hash-max-listpack-entries", "1"),
@@ -74,15 +71,9 @@ const TINY: &[(&str, &str)] = &[
     ("stream-node-max-entries", "2"),
 ];
 
-/// Pairs Ochre with redis-server 7.0. Panics if that is missing or has another version.
+/// Pairs Ochre with Redis 7.0 or its transcript.
 fn redis7_pair(options: &[&str]) -> Pair {
-    let version = Program::Redis7.version();
-    let Some(version) = version else {
-        panic!("redis-server is not installed: apt-get install -y redis-server redis-tools")
-    };
-    // Any patch release is acceptable, but other minor versions behave differently.
-    assert!(version.starts_with("7.0."), "redis-server is {version}, not {REDIS7_VERSION}");
-    Pair::start_as(&Program::Redis7, options, compat_of(&Program::Redis7))
+    recorded_pair(&Program::Redis7, options)
 }
 
 /// The options with which Ochre answers as this server does.
@@ -97,8 +88,7 @@ fn compat_of(reference: &Program) -> &'static [&'static str] {
 
 /// Pairs Ochre with a reference server or its transcript.
 fn recorded_pair(reference: &Program, options: &[&str]) -> Pair {
-    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
-    Pair::recorded(&dir, reference, options, compat_of(reference))
+    Pair::recorded(reference, options, compat_of(reference))
 }
 
 /// Pairs Ochre's defaults with Redis 8.8 or its transcript.
@@ -129,7 +119,7 @@ fn check_with(reference: &Program, script: &str) {
 
 /// Runs a script whose replies are all pinned, in one protocol.
 fn check_pinned(resp: Resp, script: &str) {
-    let mut pair = Pair::start(&Program::Redis7, &[]);
+    let mut pair = Pair::recorded(&Program::Redis7, &[], &[]);
     pair.restart(resp, "pinned");
     pair.script(script);
     pair.finish();

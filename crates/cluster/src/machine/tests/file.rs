@@ -1,5 +1,7 @@
 //! A node can start on every nodes.conf that it writes, whatever the bus has told it.
 
+use ochre_base::cases;
+
 use super::*;
 use crate::wire::Message;
 
@@ -26,7 +28,7 @@ fn distort(bytes: &[u8], ids: &[NodeId], rng: &mut Rng) -> Vec<u8> {
 
 #[test]
 fn the_file_loads_after_distorted_messages() {
-    for seed in 0..3 {
+    for seed in 0..cases::count(3) {
         let mut rng = Rng::new(seed);
         let mut net = Net::cluster(1);
         let mut ids = Vec::from_iter((0..4).map(|at| net.id(at)));

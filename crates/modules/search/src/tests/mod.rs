@@ -7,6 +7,7 @@ mod bench;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_resp::parse::Value;
 
@@ -403,11 +404,12 @@ fn run(seed: u64, keys: u64, rounds: u64) {
 
 #[test]
 fn queries_on_few_documents_agree_with_a_scan() {
-    (0..6).for_each(|seed| run(seed, 60, 600));
+    (0..cases::count(6)).for_each(|seed| run(seed, 60, 600));
 }
 
 /// With so many, queries take their plans for large results, and go on during the scan of FT.ALTER.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn queries_on_many_documents_agree_with_a_scan() {
     run(7, 2500, 700);
 }

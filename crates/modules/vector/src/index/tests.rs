@@ -61,6 +61,7 @@ fn distances_equal_those_of_redis_stack() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn recall_holds_after_many_updates_and_removals() {
     for (metric, clusters) in [(Metric::L2, 20), (Metric::Ip, 1), (Metric::Cosine, 1)] {
         let mut index = hnsw(metric, 8);
@@ -84,6 +85,7 @@ fn recall_holds_after_many_updates_and_removals() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn thousands_of_duplicate_and_degenerate_vectors_hide_no_node() {
     for metric in METRICS {
         let mut index = hnsw(metric, 8);

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_command::Key;
 use ochre_resp::parse::Value;
@@ -334,7 +335,8 @@ fn the_guarantees_hold_in_random_schedules() {
     let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     match variable("OCHRE_SEED") {
         Some(seed) => drop(run(seed)),
-        None => (0..variable("OCHRE_SIM_SEEDS").unwrap_or(SEEDS)).for_each(|seed| drop(run(seed))),
+        None => (0..variable("OCHRE_SIM_SEEDS").unwrap_or(cases::count(SEEDS)))
+            .for_each(|seed| drop(run(seed))),
     }
 }
 

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use ochre_aof::manifest::Manifest;
+use ochre_base::cases;
 use ochre_base::clock::Now;
 use ochre_base::rng::Rng;
 use ochre_config::{Config, Environment, Settings, Value, table};
@@ -224,7 +225,7 @@ fn corrupted_or_truncated_snapshots_are_loaded_or_refused() {
     assert!(tool_says(&bytes));
     let mut rng = Rng::new(11);
     // Alternate between the whole file and its tail, which has values of all types.
-    for round in 0..CHANGES {
+    for round in 0..cases::count(CHANGES) {
         let mut changed = bytes.clone();
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
@@ -286,7 +287,7 @@ fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
     };
     assert_eq!(try_load(&bytes).0, Ok(()));
     let mut rng = Rng::new(13);
-    for _ in 0..CHANGES {
+    for _ in 0..cases::count(CHANGES) {
         let mut changed = bytes.clone();
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
@@ -300,7 +301,7 @@ fn corrupted_or_truncated_aofs_are_loaded_or_refused() {
             }
         }
     }
-    for end in 0..bytes.len() {
+    for end in (0..bytes.len()).step_by(cases::stride()) {
         let (result, left) = try_load(&bytes[..end]);
         assert_eq!(result, Ok(()), "cut at {end}");
         // The repaired file loads without further changes.

@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use ochre_conformance::libraries::{python_programs, run, scripts};
-use ochre_testkit::server::in_path;
-use ochre_testkit::skip::may_use;
 use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir};
 
 use crate::replication::replica::{await_link, follow};
@@ -15,10 +13,6 @@ use crate::replication::replica::{await_link, follow};
 const REDIS: Program = Program::Redis("redis88");
 
 fn survives_a_switch(interpreter: impl FnOnce() -> PathBuf, script: &str) {
-    if !REDIS.is_available() {
-        return;
-    }
-
     let interpreter = interpreter();
     let dir = TempDir::new("application");
     let run_phase = |phase: &str, server: &Server| {
@@ -46,26 +40,25 @@ fn python() -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs a peer and applications: cargo xtask ci applications"]
 fn sidekiq_runs_the_jobs_that_were_enqueued_on_redis() {
-    if may_use("sidekiq", in_path("sidekiq").is_some()) {
-        survives_a_switch(|| "ruby".into(), "sidekiq_jobs.rb");
-    }
+    survives_a_switch(|| "ruby".into(), "sidekiq_jobs.rb");
 }
 
 #[test]
+#[ignore = "needs a peer and applications: cargo xtask ci applications"]
 fn php_continues_a_session_that_began_on_redis() {
-    let extension = Command::new("php").args(["--ri", "redis"]).output();
-    if may_use("phpredis", extension.is_ok_and(|output| output.status.success())) {
-        survives_a_switch(|| "php".into(), "php_sessions.php");
-    }
+    survives_a_switch(|| "php".into(), "php_sessions.php");
 }
 
 #[test]
+#[ignore = "needs a peer and applications: cargo xtask ci applications"]
 fn dramatiq_processes_the_messages_that_were_sent_to_redis() {
     survives_a_switch(python, "dramatiq_jobs.py");
 }
 
 #[test]
+#[ignore = "needs a peer and applications: cargo xtask ci applications"]
 fn django_cacheops_invalidates_the_queries_that_were_cached_on_redis() {
     survives_a_switch(python, "django_cacheops.py");
 }

@@ -309,6 +309,7 @@ fn many_clients_on_two_loops_are_served_in_order_of_arrival() {
 
 /// Each pushed element reaches exactly one of many consumers, whatever the loops do.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn each_element_reaches_exactly_one_consumer() {
     const CONSUMERS: usize = 6;
     const ELEMENTS: usize = 3000;

@@ -45,6 +45,7 @@ fn is_over_budget<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn no_read_evicts_a_key() {
     let server = Server::ochre(&[
         "--maxmemory-policy",
@@ -83,6 +84,7 @@ fn no_read_evicts_a_key() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn no_script_evicts_a_key_or_causes_oom() {
     for policy in ["allkeys-lru", "noeviction"] {
         let server = Server::ochre(&["--maxmemory-policy", policy, "--save", ""]);
@@ -178,6 +180,7 @@ fn eviction_counts_the_memory_that_an_index_will_free() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_small_request_cannot_take_much_memory() {
     let server = Server::ochre(&["--command-memory-limit", "16mb", "--save", ""]);
     let client = &mut server.client();
@@ -227,6 +230,7 @@ fn a_small_request_cannot_take_much_memory() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_write_over_its_budget_has_changed_nothing() {
     let server = crate::support::debug_server(&["--save", ""]);
     let client = &mut server.client();
@@ -293,6 +297,7 @@ fn a_sketch_costs_its_full_size() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_memory_budget_adapts_to_a_lowered_address_space_limit() {
     let server = Server::ochre(&[]);
     let mut client = server.client();

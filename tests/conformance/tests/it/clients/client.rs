@@ -120,6 +120,7 @@ fn client_list_has_the_fields_of_redis() {
     let list = text(ours.line(&format!("CLIENT LIST ID {id} 999999")));
     assert_eq!(list.lines().count(), 1);
     assert_eq!(value("id"), id.to_string());
+    pair.finish();
 }
 
 #[test]
@@ -147,16 +148,15 @@ fn a_command_that_arrives_in_two_reads_is_counted_in_full() {
 
 #[test]
 fn client_reply_modes_match_redis() {
-    let mut pair = redis7_pair(&[]);
-    for theirs in [false, true] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &[]);
         let mut client = server.client();
         client.send_raw(b"CLIENT REPLY OFF\r\nSET k 1\r\nGET k\r\nCLIENT REPLY ON\r\nGET k\r\n");
-        assert_eq!(client.raw(12), b"+OK\r\n$1\r\n1\r\n", "theirs: {theirs}");
+        assert_eq!(client.raw(12), b"+OK\r\n$1\r\n1\r\n", "{program:?}");
         client.send_raw(b"CLIENT REPLY SKIP\r\nSET k 2\r\nGET k\r\n");
-        assert_eq!(client.raw(7), b"$1\r\n2\r\n", "theirs: {theirs}");
+        assert_eq!(client.raw(7), b"$1\r\n2\r\n", "{program:?}");
         client.send_raw(b"CLIENT REPLY SKIP\r\nNOSUCH\r\nCLIENT REPLY SKIP\r\nCLIENT REPLY SKIP\r\nPING\r\nPING\r\n");
-        assert_eq!(client.raw(7), b"+PONG\r\n", "theirs: {theirs}");
+        assert_eq!(client.raw(7), b"+PONG\r\n", "{program:?}");
     }
 }
 

@@ -2,7 +2,6 @@
 
 use ochre_testkit::generator::table::{self, Argument};
 use ochre_testkit::oracle::{Norm, Resp};
-use ochre_testkit::skip::may_use;
 use ochre_testkit::{NO_PASSWORD, Server, Value, line};
 
 use crate::{check, check_pinned, redis7_pair};
@@ -39,6 +38,7 @@ fn walked(client: &mut ochre_testkit::Client) -> Vec<String> {
 /// Each data command with 0 to 7 arguments that are a key of some type, a number, or a word. The
 /// replies must be equal, wrong arity, wrong type and nonsense included.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn every_data_command_answers_any_arguments_as_redis() {
     let mut pair = redis7_pair(&[]);
     let names = walked(pair.client("a").1);
@@ -133,6 +133,7 @@ fn info_agrees_with_redis_7() {
         }
     }
     assert!(differing.is_empty(), "{} differences:\n{}", differing.len(), differing.join("\n"));
+    pair.finish();
 }
 
 #[test]
@@ -223,12 +224,13 @@ fn counts_lists_and_docs_agree_with_each_other() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_cli_and_benchmark_run() {
     // Check the standard command-line tools.
     let server = Server::ochre(&[&NO_PASSWORD[..], &["--unixsocket", "s.sock"]].concat());
     let port = server.port().to_string();
     let tool = |name: &str, args: &[&str]| {
-        let path = ochre_testkit::server::in_path(name);
+        let path = ochre_testkit::server::peer_binary(name);
         let path =
             path.unwrap_or_else(|| panic!("{name} is not installed: apt-get install redis-tools"));
         let output = std::process::Command::new(path).args(args).output().unwrap();
@@ -247,25 +249,21 @@ fn redis_cli_and_benchmark_run() {
     tool("redis-benchmark", &["-p", &port, "-n", "2000", "-q", "-3", "-t", "get,set"]);
     let socket = server.dir().join("s.sock").display().to_string();
     tool("redis-benchmark", &["-s", &socket, "-n", "2000", "-q"]);
-    let path = ochre_testkit::server::peer_binary("valkey-benchmark");
-    if may_use("valkey-benchmark", path.is_some()) {
-        let path = path.unwrap();
-        let run = |args: &[&str]| {
-            let output =
-                std::process::Command::new(&path).args(["-p", &port, "-q"]).args(args).output();
-            let output = output.unwrap();
-            let text =
-                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            assert!(output.status.success() && !text.contains("ERR "), "{args:?}: {text}");
-        };
-        // The default list but for FCALL, which loads a function of Valkey's own dialect, and XADD.
-        let list = "ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,\
+    let path = ochre_testkit::server::peer_binary("valkey-benchmark").unwrap();
+    let run = |args: &[&str]| {
+        let output =
+            std::process::Command::new(&path).args(["-p", &port, "-q"]).args(args).output();
+        let output = output.unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success() && !text.contains("ERR "), "{args:?}: {text}");
+    };
+    // The default list but for FCALL, which loads a function of Valkey's own dialect, and XADD.
+    let list = "ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,\
             zpopmin,lrange_100,lrange_300,lrange_500,lrange_600,mset,mget";
-        run(&["-t", list, "-n", "2000"]);
-        run(&["-t", list, "-n", "5000", "-P", "16", "-r", "1000"]);
-        run(&["-t", list, "-n", "2000", "--threads", "2"]);
-        run(&["-t", list, "-n", "2000", "-3"]);
-    }
+    run(&["-t", list, "-n", "2000"]);
+    run(&["-t", list, "-n", "5000", "-P", "16", "-r", "1000"]);
+    run(&["-t", list, "-n", "2000", "--threads", "2"]);
+    run(&["-t", list, "-n", "2000", "-3"]);
 }
 
 /// The new options leave Redis 7.0's forms of the commands unchanged.

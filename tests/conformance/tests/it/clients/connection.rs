@@ -1,7 +1,7 @@
 //! PING, ECHO, HELLO, AUTH, RESET, QUIT, SELECT, and the ways to connect: R2.1.
 
 use ochre_testkit::oracle::{Norm, Pair, Resp};
-use ochre_testkit::skip::skip;
+use ochre_testkit::tier::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
 
 use crate::{check, redis7_pair};
@@ -153,12 +153,11 @@ fn reset_forgets_the_session() {
 
 #[test]
 fn quit_answers_and_closes() {
-    let mut pair = redis7_pair(&[]);
-    for server in ["ours", "theirs"] {
-        let mut client =
-            if server == "ours" { pair.ours().client() } else { pair.theirs().client() };
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &[]);
+        let mut client = server.client();
         client.send_raw(b"SET k v\r\nQUIT\r\nGET k\r\n");
-        assert_eq!(client.until_closed(), b"+OK\r\n+OK\r\n", "{server}");
+        assert_eq!(client.until_closed(), b"+OK\r\n+OK\r\n", "{program:?}");
     }
 }
 
@@ -195,9 +194,8 @@ fn an_ipv6_address_serves_clients() {
 
 #[test]
 fn a_client_beyond_maxclients_is_refused() {
-    let mut pair = redis7_pair(&["--maxclients", "3"]);
-    for theirs in [false, true] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &["--maxclients", "3"]);
         let mut clients: Vec<_> = (0..3).map(|_| server.client()).collect();
         for client in &mut clients {
             // The startup probe may still be closing its connection.
@@ -271,16 +269,15 @@ fn shutdown_ends_the_process() {
         assert_eq!(client.until_closed(), b"", "{how}");
         assert_eq!(server.await_exit(), Some(0), "{how}");
     }
-    let mut pair = Pair::start(&Program::Redis7, &[]);
+    let mut pair = Pair::recorded(&Program::Redis7, &[], &[]);
     pair.script("SHUTDOWN foo\nSHUTDOWN SAVE NOSAVE\nSHUTDOWN ABORT\nSHUTDOWN NOSAVE ABORT");
     pair.finish();
 }
 
 #[test]
 fn replies_before_authentication_match_redis() {
-    let mut pair = redis7_pair(&["--requirepass", "secret"]);
-    for theirs in [false, true] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &["--requirepass", "secret"]);
         let raw = |bytes: &[u8]| {
             let mut client = server.client();
             // The server may close before all is sent.
@@ -296,6 +293,8 @@ fn replies_before_authentication_match_redis() {
         client.send(&["ECHO", &"x".repeat(16384)]);
         assert_eq!(client.reply().error(), Some(&b"NOAUTH Authentication required."[..]));
     }
+
+    let mut pair = redis7_pair(&["--requirepass", "secret"]);
     pair.script(
         r#"
         a: GET k

@@ -14,6 +14,7 @@ fn get(client: &mut Client, key: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn arguments_arrive_whole_however_the_stream_is_cut() {
     const LENGTHS: [usize; 8] = [0, 9, 5000, 32_767, 32_768, 65_536, 70_001, 400_000];
     let server = Server::ochre(&[]);
@@ -91,6 +92,7 @@ fn a_pipeline_of_arguments_just_below_the_limit_of_the_query_buffer_is_served() 
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_large_string_is_not_copied() {
     /// The server allocates an argument of this length at once.
     const LEN: usize = 8 << 20;

@@ -12,16 +12,19 @@ fn python(script: &str) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
 fn redis_py_works_unchanged() {
     python("redis_py.py");
 }
 
 #[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
 fn celery_works_unchanged() {
     python("celery_app.py");
 }
 
 #[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
 fn rq_works_unchanged() {
     python("rq_jobs.py");
 }
@@ -42,26 +45,31 @@ fn with_sentinels(body: impl FnOnce(&[u16])) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
 fn redis_py_works_through_sentinels() {
     with_sentinels(|ports| python_with("redis_py_sentinel.py", ports));
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn ioredis_works_through_sentinels() {
     with_sentinels(|ports| node_with("ioredis_sentinel.mjs", ports));
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn ioredis_works_unchanged() {
     node("ioredis.mjs");
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn node_redis_works_unchanged() {
     node("node_redis.mjs");
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn bullmq_works_unchanged() {
     node("bullmq.mjs");
 }

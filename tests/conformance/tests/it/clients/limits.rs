@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::skip::skip;
+use ochre_testkit::tier::skip;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Server, Value, push_command};
+use ochre_testkit::{Client, Program, Server, Value, push_command};
 
-use crate::redis7_pair;
 use crate::support::{debug_server, text_of};
 
 const MB: usize = 1 << 20;
@@ -234,9 +233,8 @@ fn a_partial_command_takes_memory_only_for_received_bytes() {
 /// A client that sends a byte now and then is not idle, as for Redis and Valkey.
 #[test]
 fn a_slow_sender_is_not_idle() {
-    let mut pair = redis7_pair(&["--timeout", "1"]);
-    for theirs in [false, true] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &["--timeout", "1"]);
         let mut slow = server.client();
         let mut silent = server.client();
         silent.cmd(&["PING"]);
@@ -402,6 +400,7 @@ fn check_sleep(options: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn ten_thousand_idle_connections_cost_little() {
     simulate!();
     let count = (open_files_max() - 400).min(10_000);

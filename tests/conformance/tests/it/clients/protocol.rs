@@ -16,9 +16,7 @@ fn same_bytes(pair: &mut Pair, stream: &[u8], hello: bool) {
 /// Like `same_bytes`, for a stream that closes the connection by itself.
 fn same_answers(pair: &mut Pair, stream: &[u8], hello: bool) {
     let mut answers = Vec::new();
-    for theirs in [false, true] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
-        let mut client = server.client();
+    for mut client in pair.connect() {
         if hello {
             client.line("HELLO 3");
         }

@@ -221,6 +221,7 @@ fn full_tables_are_trimmed() {
 
 /// A client-side cache of a counter is never stale once it has processed pending invalidations.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_cache_is_never_stale_after_an_invalidation() {
     const KEYS: usize = 8;
     const WRITES: usize = 3000;

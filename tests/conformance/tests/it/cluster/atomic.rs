@@ -96,10 +96,8 @@ fn a_slot_moves_with_all_its_keys() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn slots_move_from_and_to_valkey() {
-    if !Program::Valkey9.is_available() {
-        return;
-    }
     goes_round(&[&Program::Ochre, &Program::Valkey9, &Program::Ochre]);
 }
 
@@ -182,12 +180,10 @@ fn a_cancelled_export_can_start_again_at_once() {
 
 /// Neither family reads the other's payloads with field TTLs, nor does a target's replica.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn field_ttls_move_between_ochre_and_valkey() {
     let ochre = &Program::Ochre;
     let valkey = &Program::Valkey9;
-    if !valkey.is_available() {
-        return;
-    }
     // Node 4 is the replica of node 1.
     let cluster = Cluster::start(&[ochre, ochre, valkey, ochre, valkey], 3);
     assert_eq!(cluster.0[0].client().integer("HSETEX b EXAT 9000000000 FIELDS 1 f v"), 1);

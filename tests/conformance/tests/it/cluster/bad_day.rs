@@ -15,7 +15,6 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use ochre_base::rng::Rng;
-use ochre_testkit::skip::may_use;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Program, Server};
 
@@ -179,12 +178,9 @@ fn live_through(program: &Program, is_bad: bool, seconds: u64) -> Day {
 }
 
 #[test]
+#[ignore = "takes ten minutes: cargo xtask ci bad-day"]
 fn a_bad_day_costs_no_saves_no_writes_and_almost_no_hits() {
-    let seconds = std::env::var("OCHRE_BAD_DAY_SECONDS").map(|text| text.parse().unwrap());
-    if !may_use("the bad day", seconds.is_ok()) || !Program::Valkey9.is_available() {
-        return;
-    }
-    let seconds = seconds.unwrap();
+    let seconds = std::env::var("OCHRE_BAD_DAY_SECONDS").map_or(600, |text| text.parse().unwrap());
     let runs = [(&Program::Ochre, false), (&Program::Ochre, true), (&Program::Valkey9, true)];
     let [quiet, bad, valkey] = scope(|threads| {
         runs.map(|(program, is_bad)| threads.spawn(move || live_through(program, is_bad, seconds)))

@@ -14,16 +14,19 @@ fn with_cluster(body: impl FnOnce(&[u16])) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
 fn redis_py_works_in_a_cluster() {
     with_cluster(|ports| python_with("redis_py_cluster.py", ports));
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn ioredis_works_in_a_cluster() {
     with_cluster(|ports| node_with("ioredis_cluster.mjs", ports));
 }
 
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn node_redis_works_in_a_cluster() {
     with_cluster(|ports| node_with("node_redis_cluster.mjs", ports));
 }

@@ -12,6 +12,7 @@ fn await_promotion(cluster: &Cluster, id: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_stopped_or_isolated_primary_loses_no_acknowledged_write() {
     let cluster = Cluster::start(&[&Program::Ochre; 6], 3);
     let ids = cluster.ids();

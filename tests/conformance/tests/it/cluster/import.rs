@@ -40,7 +40,7 @@ fn bytes_sent(cluster: &Cluster) -> i64 {
 
 #[test]
 fn a_large_key_is_sent_once_however_often_it_changes() {
-    for target in [Program::Ochre, Program::Valkey9].iter().filter(|kind| kind.is_available()) {
+    for target in &Program::ochre_and(&[Program::Valkey9]) {
         let (cluster, mut client) = start(target);
         for name in ["a", "b", "c"] {
             repeat(&mut client, 200, &format!("'RPUSH', '{{hello}}{name}', ('m'):rep(500) .. i"));

@@ -218,6 +218,7 @@ fn a_weight_of_zero_drains_a_node() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn nodes_with_their_own_source_addresses_form_a_cluster() {
     let nodes = [2, 3].map(|host| {
         let address = format!("127.0.0.{host}");

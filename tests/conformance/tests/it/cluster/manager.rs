@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use ochre_testkit::server::in_path;
+use ochre_testkit::server::peer_binary;
 use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir};
 
 use super::nodes::{Cluster, Node, text};
@@ -12,7 +12,7 @@ use crate::sentinel::watch::eventually;
 
 /// Runs `redis-cli --cluster`, confirming any prompt. Returns its output, as `Err` on failure.
 fn try_manage(arguments: &[&str]) -> Result<String, String> {
-    let program = in_path("redis-cli").expect("apt-get install redis-tools");
+    let program = peer_binary("redis-cli").expect("apt-get install redis-tools");
     let mut command = Command::new(program);
     command
         .arg("--cluster")
@@ -42,6 +42,7 @@ pub(super) fn agreed(address: &str) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_cli_manages_a_cluster_of_ochre_nodes() {
     let mut cluster = create();
     let first = cluster.0[0].address();

@@ -12,16 +12,16 @@ use crate::sentinel::watch::eventually;
 
 /// Primaries: Ochre, Redis, Ochre. Replicas of the first two: Redis and Ochre.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_and_redis_form_one_cluster() {
     mix_with(&Redis7);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn newer_redis_and_valkey_versions_form_one_cluster_with_ochre() {
     for peer in [Program::Valkey9, Program::Redis8] {
-        if peer.is_available() {
-            mix_with(&peer);
-        }
+        mix_with(&peer);
     }
 }
 
@@ -123,7 +123,8 @@ fn fail_over(cluster: &mut Cluster, from: usize, to: usize) {
 #[test]
 fn a_cluster_speaks_tls() {
     let setup = Setup::new("cluster");
-    let programs = [&Ochre, &Redis7, &Ochre, &Redis7, &Ochre];
+    let other = Program::redis7_or_ochre();
+    let programs = [&Ochre, &other, &Ochre, &other, &Ochre];
     let cluster = Cluster::start_with(&programs, 3, &setup.directives());
     let mut client = cluster.0[0].client();
     assert_eq!(client.shown("SET {hello}a 1"), "OK");

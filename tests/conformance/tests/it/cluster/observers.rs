@@ -64,10 +64,8 @@ fn seen(program: &Program, is_atomic: bool) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn clients_see_a_slot_move_as_on_valkey() {
-    if !Program::Valkey9.is_available() {
-        return;
-    }
     for is_atomic in [false, true] {
         // Valkey sends the keys of an atomic move as commands, and words one error differently.
         let as_ours = |line: String| {

@@ -60,9 +60,11 @@ fn both_ends_fail_during_a_move(primary: &Program, replica: &Program) {
 #[test]
 fn a_move_survives_failovers_at_both_ends() {
     both_ends_fail_during_a_move(&Ochre, &Ochre);
-    if !Valkey9.is_available() {
-        return;
-    }
+}
+
+#[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
+fn a_move_to_or_from_valkey_survives_failovers_at_both_ends() {
     both_ends_fail_during_a_move(&Valkey9, &Ochre);
     both_ends_fail_during_a_move(&Ochre, &Valkey9);
 }
@@ -120,7 +122,7 @@ fn a_replica_closes_a_slot_that_its_restarted_primary_never_opened() {
 /// A replay of SETSLOT would change the cluster, and once stopped the start.
 #[test]
 fn the_aof_omits_the_steps_of_a_migration() {
-    for primary in [Ochre, Valkey9].iter().filter(|program| program.is_available()) {
+    for primary in &Program::ochre_and(&[Valkey9]) {
         let mut cluster = Cluster::start_with(&[primary, primary, &Ochre], 2, "appendonly yes\n");
         write_confirmed(&cluster.0[0], "{hello}a");
         eventually("the replica's AOF is on", || {
@@ -226,6 +228,7 @@ fn a_promoted_replica_deletes_the_keys_of_an_interrupted_import() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn setslot_waits_for_a_slow_reader_on_the_replica() {
     simulate!();
     let cluster = Cluster::start(&[&Ochre; 2], 1);

@@ -12,6 +12,7 @@
 use std::collections::HashMap;
 
 use ochre_testkit::line::{show, words};
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Client, Program};
 
 use super::nodes::Cluster;
@@ -67,12 +68,17 @@ impl Runner {
 
 /// Runs a script on both kinds of cluster and compares the replies.
 fn check(script: &str) {
-    let mut runners = [&Program::Ochre, &Program::Redis7].map(Runner::start);
+    let lines = script.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#'));
+    let steps = Vec::from_iter(lines.map(|line| line.split_once(" =?> ").unwrap_or((line, ""))));
+    let replies = |program| {
+        let mut runner = Runner::start(program);
+        Vec::from_iter(steps.iter().map(|(step, _)| runner.run(step)))
+    };
+    let ours = replies(&Program::Ochre);
+    let theirs = recorded(script, || replies(&Program::Redis7));
+
     let mut differences = String::new();
-    let steps = script.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#'));
-    for step in steps {
-        let (step, other) = step.split_once(" =?> ").unwrap_or((step, ""));
-        let [ours, theirs] = runners.each_mut().map(|runner| runner.run(step));
+    for (&(step, other), (ours, theirs)) in steps.iter().zip(ours.into_iter().zip(theirs)) {
         let is_known = match other.strip_suffix("...") {
             Some(start) => ours.starts_with(start),
             None if other.is_empty() => ours == theirs,

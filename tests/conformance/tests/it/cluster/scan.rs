@@ -9,10 +9,8 @@ use super::router::Router;
 
 /// A scan returns each key once, for any server type and COUNT.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_scan_shows_all_keys_of_all_nodes() {
-    if !Program::Valkey9.is_available() {
-        return;
-    }
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Valkey9, &Program::Ochre], 3);
     let mut router = Router::new(cluster.ports());
     let names: BTreeSet<String> = (0..300)

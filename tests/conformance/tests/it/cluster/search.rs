@@ -125,6 +125,7 @@ fn assert_equal_replies(single: &Server, node: &Node, protocol: &str, corpus: &m
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn one_to_five_uneven_shards_give_the_replies_of_one_server() {
     let seed = PrintSeed(seed());
     for (shards, scattered) in [(1, 300), (2, 0), (4, 3), (5, 40)] {
@@ -140,6 +141,7 @@ fn one_to_five_uneven_shards_give_the_replies_of_one_server() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn any_node_gives_the_replies_of_one_server() {
     let seed = PrintSeed(seed());
     let mut corpus = Corpus::new(700, seed.0);
@@ -183,6 +185,7 @@ fn any_node_gives_the_replies_of_one_server() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_resharding_under_steady_queries_ends_and_fails_none() {
     let cluster = indexed(3, PATIENT);
     let expected = ask(&cluster.0[0], SCORES);
@@ -210,6 +213,7 @@ fn a_resharding_under_steady_queries_ends_and_fails_none() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_cursor_is_read_through_any_node_and_loses_no_row_to_a_move() {
     let cluster = indexed(3, PATIENT);
     write(&cluster, &Vec::from_iter((300..2500).map(|n| format!("HSET d:{n} title word"))));
@@ -228,6 +232,7 @@ fn a_cursor_is_read_through_any_node_and_loses_no_row_to_a_move() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn definitions_reach_all_nodes_and_outlive_a_flush_and_a_restart() {
     let mut cluster = indexed(4, &format!("{PATIENT}appendonly yes\n"));
     for change in
@@ -265,6 +270,7 @@ fn definitions_reach_all_nodes_and_outlive_a_flush_and_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_missing_shard_is_an_error_unless_the_index_has_one_slot() {
     let cluster = indexed(3, "cluster-require-full-coverage no\ncluster-node-timeout 6000\n");
     let node = &cluster.0[0];
@@ -313,6 +319,7 @@ fn the_link_user_needs_one_right_and_the_client_is_checked_on_its_own_node() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn two_hundred_queries_at_once_on_each_node_all_end() {
     let cluster = indexed(3, PATIENT);
     let mut clients: Vec<Client> = cluster.0.iter().cycle().take(600).map(Node::client).collect();
@@ -327,11 +334,9 @@ fn two_hundred_queries_at_once_on_each_node_all_end() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_indexes_of_redis_stack_are_united_after_the_switch() {
     let stack = Program::Redis("redis-stack");
-    if !stack.is_available() {
-        return;
-    }
     let cluster =
         Cluster::start_with(&[&stack, &stack, &Ochre, &Ochre], 2, "cluster-node-timeout 20000\n");
     for (at, node) in cluster.0[..2].iter().enumerate() {

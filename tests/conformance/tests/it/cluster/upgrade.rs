@@ -44,9 +44,6 @@ fn replace_all(cluster: &mut Cluster, program: &Program, wait: &dyn Fn()) {
 }
 
 fn there_and_back(peer: Program) {
-    if !peer.is_available() {
-        return;
-    }
     let mut cluster = Cluster::start_with(&[&peer; 3], 3, SETTINGS);
     let mut trial = Trial::new(peer.clone());
     for program in [Program::Ochre, peer] {
@@ -62,11 +59,13 @@ fn there_and_back(peer: Program) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_cluster_of_redis_8_8_is_upgraded_and_rolled_back_under_load() {
     there_and_back(Program::Redis("redis88"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_cluster_of_valkey_is_upgraded_and_rolled_back_under_load() {
     there_and_back(Program::Valkey9);
 }

@@ -152,6 +152,7 @@ fn http_requests_do_not_fill_the_log() {
 
 /// Without a limit, each of these replies would take 300 MB.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_reply_stops_growing_at_its_limit() {
     let (server, mut admin) = server();
     assert_eq!(admin.shown("CONFIG SET client-output-buffer-limit \"normal 1mb 0 0\""), "OK");

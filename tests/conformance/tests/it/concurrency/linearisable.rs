@@ -252,16 +252,19 @@ fn single_keys_on_two_loops_are_linearizable() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn single_keys_on_four_loops_are_linearizable() {
     histories("4", Mix::Single);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn several_keys_on_two_loops_are_linearizable() {
     histories("2", Mix::Multi);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn several_keys_on_four_loops_are_linearizable() {
     histories("4", Mix::Multi);
 }
@@ -272,6 +275,7 @@ fn transactions_on_two_loops_are_linearizable() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn transactions_on_four_loops_are_linearizable() {
     histories("4", Mix::Transactions);
 }
@@ -282,6 +286,7 @@ fn blocking_pops_on_two_loops_are_linearizable() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn blocking_pops_on_four_loops_are_linearizable() {
     histories("4", Mix::Blocking);
 }

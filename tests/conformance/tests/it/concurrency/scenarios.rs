@@ -17,6 +17,7 @@ fn the_scenarios_pass_on_ochre() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_scenarios_pass_on_redis() {
     run_all(&Program::Redis7);
 }

@@ -29,6 +29,7 @@ fn begin(server: &Server, command: &[&str]) -> Client {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_script_is_atomic_for_undeclared_keys() {
     let server = ochre(&["--appendonly", "yes"]);
     let script = format!("redis.call('SET', 'x', 1) {SPIN} return redis.call('INCR', 'x')");
@@ -51,6 +52,7 @@ fn a_server_command_locks_its_undeclared_key() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_script_serves_a_move_that_began_meanwhile() {
     let server = ochre(&[]);
     let mut client = server.client();
@@ -84,6 +86,7 @@ fn a_script_can_be_killed_while_many_waits_time_out() {
 
 /// Quadratic time would take minutes, and exceed the client's timeout.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_script_may_declare_very_many_keys() {
     let server = ochre(&[]);
     let keys: Vec<String> = (0..100_000).map(|n| format!("key:{n}")).collect();
@@ -95,6 +98,7 @@ fn a_script_may_declare_very_many_keys() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_script_that_changes_keys_is_not_taken_for_confined() {
     let server = ochre(&[]);
     let mut client = server.client();
@@ -109,6 +113,7 @@ fn a_script_that_changes_keys_is_not_taken_for_confined() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_ttl_does_not_count_the_slow_command_before_it() {
     let server = ochre(&[]);
     let mut client = server.client();

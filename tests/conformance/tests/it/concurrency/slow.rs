@@ -42,6 +42,7 @@ fn handovers(client: &mut Client) -> u64 {
 
 /// Other keys stay available, even on the same event loop and in the same shard.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn clients_of_other_keys_are_served() {
     let server = server("1");
     let [mut slow, mut other, mut same] = [(); 3].map(|()| server.client());
@@ -71,6 +72,7 @@ fn clients_of_other_keys_are_served() {
 
 /// A connection's replies come in the order of its commands, also when its thread has changed in between.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_pipeline_keeps_its_order() {
     let server = server("1");
     let mut client = server.client();
@@ -116,6 +118,7 @@ fn a_slow_write_notifies_blocked_watching_and_tracking_clients() {
 
 /// Whole-keyspace commands either see a detached key as it was before the command, or wait for it.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn no_key_is_missing_during_a_slow_command() {
     let server = server("2");
     let [mut slow, mut other] = [(); 2].map(|()| server.client());
@@ -151,6 +154,7 @@ fn a_slow_client_can_be_killed() {
 /// Large values of every kind, with writers, transactions, a snapshot and a replica beside them: in the end the replica, the
 /// snapshot and the append-only file have what the primary has.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn files_and_replicas_agree_after_slow_commands() {
     let dir = ochre_testkit::TempDir::new("slow");
     let options = ["--io-threads", "2", "--appendonly", "yes", "--enable-debug-command", "yes"];

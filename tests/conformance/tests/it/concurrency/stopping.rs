@@ -50,6 +50,7 @@ fn endless_reads(client: &mut Client) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_waiting_query_goes_on_when_a_script_becomes_slow() {
     let server = Server::ochre(&["--busy-reply-threshold", "600000"]);
     let [client, admin, script] = &mut [(); 3].map(|()| server.client());
@@ -68,6 +69,7 @@ fn a_waiting_query_goes_on_when_a_script_becomes_slow() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_long_read_ends_with_its_client_and_with_the_server() {
     let mut server = Server::ochre(&["--io-threads", "1"]);
     let mut admin = server.client();
@@ -86,6 +88,7 @@ fn a_long_read_ends_with_its_client_and_with_the_server() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_read_whose_arguments_multiply_its_work_can_be_killed() {
     let server = Server::ochre(&["--io-threads", "1", "--save", ""]);
     let mut admin = server.client();
@@ -123,6 +126,7 @@ fn a_match_that_could_take_minutes_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_query_ends_at_its_timeout() {
     let server = Server::ochre(&[]);
     let mut client = server.client();

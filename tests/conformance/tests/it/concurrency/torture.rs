@@ -22,6 +22,7 @@ const PER_CONNECTION: usize = 25;
 const SLACK_BYTES: i64 = 512 * 1024;
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn mutated_requests_cause_no_crash_hang_or_leak() {
     let seed = seed();
     let _seed = PrintSeed(seed);

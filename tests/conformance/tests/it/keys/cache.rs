@@ -68,6 +68,7 @@ fn counts_survive_a_restart_without_maxmemory() {
 
 /// Keys that are read once, only overwritten, or soon deleted push the hot ones out of an LRU cache.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_adaptive_policy_keeps_hot_keys_among_useless_writes() {
     simulate!();
     let writes = "for n = ARGV[1] * 200, ARGV[1] * 200 + 199 do \
@@ -110,6 +111,7 @@ fn run_with_ttls_and_deletions(client: &mut Client) -> f64 {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn predictions_agree_with_real_runs_with_ttls_and_deletions() {
     simulate!();
     let server = cache(4, "allkeys-lru");

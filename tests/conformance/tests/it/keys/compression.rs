@@ -65,6 +65,7 @@ impl Connection for Twins {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_generator_gets_equal_replies_with_and_without_compression() {
     /// Stores most strings whole and long enough, and returns all. A limiter's string is a time.
     const STORE_WHOLE: &str = "local all = {} for db = 0, 1 do redis.call('SELECT', db) \
@@ -121,6 +122,7 @@ fn resident_code(server: &Server) -> u64 {
 
 /// The data has 120 MB, and its kind changes in the middle of each file.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
     const KEYS: usize = 30_000;
     /// `maxmemory`, a fifth of it, and 20 MB.
@@ -171,7 +173,7 @@ fn redis_gets_the_original_strings_and_info_has_their_size() {
     client.line("CONFIG SET value-compression no");
     assert_eq!(figure(&mut client, "compressed_raw_bytes"), 500 * 2000);
 
-    let redis = Server::start(&Program::Redis7, &["--enable-debug-command", "yes"]);
+    let redis = Server::start(&Program::redis7_or_ochre(), &["--enable-debug-command", "yes"]);
     let theirs = &mut redis.client();
     theirs.cmd(&[b"RESTORE", &b"k1"[..], b"0", client.line("DUMP k1").bytes().unwrap()]);
     assert_eq!(theirs.line("GET k1"), client.line("GET k1"));

@@ -56,6 +56,7 @@ fn scans(client: &mut Client) -> [BTreeSet<Vec<u8>>; 4] {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn memory_comes_back_with_the_default_thresholds() {
     let server = ochre(&["--activedefrag", "no", "--io-threads", "1"]);
     let client = &mut server.client();
@@ -76,6 +77,7 @@ fn memory_comes_back_with_the_default_thresholds() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
     let server = ochre(&["--activedefrag", "no", "--io-threads", "2"]);
     let replica = ochre(&["--activedefrag", "no"]);
@@ -117,6 +119,7 @@ fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_full_cache_stays_near_its_limit_when_its_values_change_size() {
     let server = ochre_testkit::Server::ochre(&[
         "--maxmemory",

@@ -14,9 +14,10 @@ const HELLO: &[u8] = b"\x00\x05hello\x0A\x00\x63\x72\xDF\x76\x65\x34\x20\x0A";
 /// DUMP honors `rdbcompression` on both servers, and both kinds of payload can be restored.
 #[test]
 fn payloads_are_compressed_when_snapshots_are() {
-    let mut pair = redis7_pair(&DEBUG);
     let text = "a".repeat(200);
-    for mut client in [pair.ours().client(), pair.theirs().client()] {
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &DEBUG);
+        let mut client = server.client();
         let mut dumped = |compress: &str| {
             client.cmd(&["CONFIG", "SET", "rdbcompression", compress]);
             client.cmd(&["SET", "text", &text]);
@@ -339,9 +340,6 @@ fn carry(from: &mut Client, to: &mut Client, what: &str) {
 
 /// Moves keys from a peer to Ochre and back, with large and small encoding thresholds.
 fn both_ways(peer: &Program, compat: &str) {
-    if !peer.is_available() {
-        return;
-    }
     let theirs = Server::start(peer, &DEBUG);
     let ours = Server::ochre(&[DEBUG[0], DEBUG[1], "--compat", compat]);
     let mut theirs = theirs.client();
@@ -369,27 +367,28 @@ fn both_ways(peer: &Program, compat: &str) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn payloads_are_exchanged_with_redis_7() {
     both_ways(&Program::Redis7, "redis-7.0");
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn payloads_are_exchanged_with_redis_8() {
     both_ways(&Program::Redis8, "redis-8");
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn payloads_are_exchanged_with_valkey_9() {
     both_ways(&Program::Valkey9, "valkey-9");
 }
 
 /// Both Redis and Valkey can restore payloads in the default format.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_and_valkey_read_the_default_payload() {
     for peer in [Program::Redis8, Program::Valkey9] {
-        if !peer.is_available() {
-            continue;
-        }
         let theirs = Server::start(&peer, &DEBUG);
         let ours = Server::ochre(&DEBUG);
         let mut theirs = theirs.client();
@@ -402,10 +401,8 @@ fn redis_and_valkey_read_the_default_payload() {
 /// Ochre translates payloads between Redis 8 and Valkey, including their incompatible hash field
 /// TTLs.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn payloads_are_translated_between_redis_and_valkey() {
-    if !Program::Redis8.is_available() || !Program::Valkey9.is_available() {
-        return;
-    }
     let redis = Server::start(&Program::Redis8, &DEBUG);
     let valkey = Server::start(&Program::Valkey9, &DEBUG);
     let mut redis = redis.client();
@@ -436,6 +433,7 @@ fn restore_fires_the_events_of_redis() {
 /// Entries released by XNACK have no consumer, which other servers cannot represent. They
 /// round-trip under a consumer with an empty name.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn entries_released_by_xnack_survive_dump_and_restore() {
     let server = Server::ochre(&[]);
     let mut ours = server.client();
@@ -447,9 +445,6 @@ fn entries_released_by_xnack_survive_dump_and_restore() {
     assert_eq!(ours.shown("XNACK x g FAIL IDS 2 2-1 4-1"), "(int) 2");
     let pending = ours.shown("XPENDING x g - + 10");
     for peer in [Program::Redis7, Program::Redis8, Program::Valkey9] {
-        if !peer.is_available() {
-            continue;
-        }
         let compat = if matches!(peer, Program::Redis7) { "redis-7.0" } else { "redis-7.2" };
         let as_peer = Server::ochre(&["--compat", compat]);
         let theirs = Server::start(&peer, &[]);
@@ -472,6 +467,7 @@ fn entries_released_by_xnack_survive_dump_and_restore() {
 /// Ochre packs small collections even if elements are long. OBJECT ENCODING and the saved type
 /// still follow the thresholds, and do not revert when the long element is removed.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn small_values_with_long_elements_are_encoded_as_in_redis_and_valkey() {
     let long = "x".repeat(100);
     let makers: [&[&[&str]]; 7] = [
@@ -484,9 +480,6 @@ fn small_values_with_long_elements_are_encoded_as_in_redis_and_valkey() {
         &[&["ZADD", "k", "1", "a"], &["ZADD", "k", "2", &long], &["ZREM", "k", &long]],
     ];
     for (peer, compat) in [(Program::Redis8, "redis-8"), (Program::Valkey9, "valkey-9")] {
-        if !peer.is_available() {
-            continue;
-        }
         let theirs = Server::start(&peer, &DEBUG);
         let ours = Server::ochre(&[DEBUG[0], DEBUG[1], "--compat", compat]);
         let look = |client: &mut Client, maker: &[&[&str]]| {

@@ -68,6 +68,7 @@ fn fill(server: &Server, expire: bool) -> (Client, i64) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn every_eviction_policy_evicts_keys() {
     for policy in [
         "allkeys-lru",
@@ -110,6 +111,7 @@ fn volatile_policies_keep_keys_without_a_ttl() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn lru_and_lfu_keep_what_is_used() {
     for policy in ["allkeys-lru", "allkeys-lfu"] {
         let server = Server::ochre(&["--maxmemory-policy", policy, "--maxmemory-samples", "10"]);
@@ -142,6 +144,7 @@ fn lru_and_lfu_keep_what_is_used() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn an_eviction_aborts_a_watch_and_wakes_no_client() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-random"]);
     let mut watcher = server.client();

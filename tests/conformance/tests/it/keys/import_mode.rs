@@ -14,9 +14,8 @@ fn run(client: &mut Client, lines: &[(&str, &str)]) {
 
 /// Starts each server that supports import mode, with the same eviction policy.
 fn servers() -> Vec<Server> {
-    let programs = [Program::Ochre, Program::Valkey9];
-    let there = programs.iter().filter(|program| program.is_available());
-    there.map(|program| Server::start(program, &["--maxmemory-policy", "allkeys-lru"])).collect()
+    let start = |program| Server::start(&program, &["--maxmemory-policy", "allkeys-lru"]);
+    Program::ochre_and(&[Program::Valkey9]).into_iter().map(start).collect()
 }
 
 #[test]

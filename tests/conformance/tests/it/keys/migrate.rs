@@ -69,9 +69,6 @@ fn send(client: &mut Client, to: &Server, rest: &[&str]) -> String {
 
 /// Migrates keys to a server and back, singly and then all at once.
 fn there_and_back(program: &Program) {
-    if !program.is_available() {
-        return;
-    }
     let here = Server::ochre(&[]);
     let there = Server::start(program, &[]);
     let mut ours = here.client();
@@ -105,16 +102,18 @@ fn there_and_back(program: &Program) {
 }
 
 #[test]
-fn keys_move_to_redis_7_and_back() {
-    there_and_back(&Program::Redis7);
+fn keys_move_to_another_server_and_back() {
+    there_and_back(&Program::redis7_or_ochre());
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn keys_move_to_redis_8_and_back() {
     there_and_back(&Program::Redis8);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn keys_move_to_valkey_9_and_back() {
     there_and_back(&Program::Valkey9);
 }
@@ -161,7 +160,7 @@ fn arguments_are_checked_as_by_redis() {
 #[test]
 fn an_error_of_the_target_reaches_the_client() {
     let here = Server::ochre(&[]);
-    let there = Server::start(&Program::Redis7, &["--requirepass", "secret"]);
+    let there = Server::start(&Program::redis7_or_ochre(), &["--requirepass", "secret"]);
     let mut ours = here.client();
     let mut theirs = there.client();
     theirs.line("AUTH secret");
@@ -196,7 +195,7 @@ fn an_error_of_the_target_reaches_the_client() {
 #[test]
 fn many_keys_move_in_several_rounds() {
     let here = Server::ochre(&[]);
-    let there = Server::start(&Program::Redis7, &[]);
+    let there = Server::start(&Program::redis7_or_ochre(), &[]);
     let mut ours = here.client();
     let mut theirs = there.client();
     let names: Vec<String> = (0..2500).map(|n| format!("key:{n}")).collect();

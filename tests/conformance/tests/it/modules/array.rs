@@ -4,20 +4,18 @@ use ochre_base::rng::Rng;
 use ochre_testkit::oracle::{Pair, Resp};
 use ochre_testkit::{Client, Program, Server, Value};
 
-use crate::{PrintSeed, both_protocols, check_pinned, seed};
+use crate::{PrintSeed, both_protocols, check_pinned, redis_pair, seed};
 
 const REDIS: Program = Program::Redis("redis88");
 
 /// The highest index.
 const LAST: &str = "18446744073709551614";
 
-/// Runs `test` on Ochre and Redis 8.8; records a skip if that is not installed.
+/// Runs `test` on Ochre and Redis 8.8 or its transcript.
 fn with_redis(test: impl FnOnce(&mut Pair)) {
-    if REDIS.is_available() {
-        let mut pair = Pair::start(&REDIS, &[]);
-        test(&mut pair);
-        pair.finish();
-    }
+    let mut pair = redis_pair(&[]);
+    test(&mut pair);
+    pair.finish();
 }
 
 /// Compares a script in both protocols. ` ; ` separates commands, `$LAST` is the highest index and
@@ -277,10 +275,8 @@ fn content(client: &mut Client) -> [Value; 2] {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn dumps_and_files_move_in_both_directions() {
-    if !REDIS.is_available() {
-        return;
-    }
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     let options = ["--enable-debug-command", "yes"];

@@ -10,38 +10,38 @@ fn python(script: &str, ports: &[u16]) -> String {
     python_in(&python_programs("frameworks", "requirements-frameworks.txt"), script, ports)
 }
 
-fn servers() -> Option<[Server; 2]> {
-    STACK.is_available().then(|| [Server::ochre(&NO_PASSWORD), Server::start(&STACK, &NO_PASSWORD)])
+fn servers() -> [Server; 2] {
+    [Server::ochre(&NO_PASSWORD), Server::start(&STACK, &NO_PASSWORD)]
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn langchain_redisvl_langgraph_and_redis_om_print_the_same() {
-    let Some(servers) = servers() else { return };
+    let servers = servers();
     let [ours, theirs] = servers.each_ref().map(|it| python("frameworks.py", &[it.port()]));
     assert!(theirs.contains("== redis_om"));
     assert_eq!(ours, theirs);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redisvl_and_langgraph_run_on_a_cluster_through_a_resharding_and_a_failover() {
     // The frameworks are installed only where the peers are.
-    if !STACK.is_available() {
-        return;
-    }
 
     let cluster = Cluster::start_with(&[&Program::Ochre; 4], 3, "cluster-node-timeout 20000\n");
     assert!(python("frameworks_cluster.py", &cluster.ports()).contains("done"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_semantic_search_has_the_same_recall_as_on_redis() {
-    let Some(servers) = servers() else { return };
+    let servers = servers();
     assert!(python("semantic.py", &servers.each_ref().map(Server::port)).contains("recall"));
 }
 
 /// Two of the tests need GEOSHAPE, so the step `redis-py` runs this with the packages' features.
 #[test]
-#[ignore = "needs a server with the feature `shapes`"]
+#[ignore = "needs the feature shapes: cargo xtask ci redis-py"]
 fn redis_py_passes_the_tests_that_it_passes_on_the_references() {
     let options =
         |more: &[&'static str]| [&NO_PASSWORD, &["--enable-debug-command", "yes"], more].concat();

@@ -36,6 +36,7 @@ fn info_field(info: &Value, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn queries_on_the_old_fields_do_not_wait_for_a_change_of_the_index() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -57,6 +58,7 @@ fn queries_on_the_old_fields_do_not_wait_for_a_change_of_the_index() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_transaction_or_script_waits_for_an_index_before_it_takes_its_locks() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -103,6 +105,7 @@ fn await_command(client: &mut Client, name: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_script_on_an_indexed_hash_delays_only_the_queries_of_its_index() {
     let server = Server::ochre(&["--busy-reply-threshold", "0"]);
     let mut client = server.client();
@@ -130,6 +133,7 @@ fn a_slow_script_on_an_indexed_hash_delays_only_the_queries_of_its_index() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_query_and_a_write_delay_no_other_index() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -171,6 +175,7 @@ fn a_timeout_is_counted_and_named_in_the_reply() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_long_list_of_tags_is_answered_within_the_time_limit() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -189,8 +194,7 @@ fn ft_info_has_the_fields_of_redisearch_in_their_order() {
         geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg offset_bits_per_record_avg \
         hash_indexing_failures total_indexing_time indexing percent_indexed number_of_uses cleaning gc_stats \
         cursor_stats stopwords_list dialect_stats Index Errors field statistics";
-    let programs = [Program::Ochre, STACK];
-    for program in programs.iter().filter(|it| it.is_available()) {
+    for program in &Program::ochre_and(&[STACK]) {
         let server = Server::start(program, &[]);
         let mut client = server.client();
         run(&mut client, "FT.CREATE i STOPWORDS 1 x SCHEMA text TEXT");
@@ -201,6 +205,7 @@ fn ft_info_has_the_fields_of_redisearch_in_their_order() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_file_with_an_index_that_cannot_be_loaded_is_refused_unless_it_may_be_skipped() {
     let dir = TempDir::new("unloadable");
     let mut server = dir.server(&["--rdbchecksum", "no", "--rdbcompression", "no"]);
@@ -251,6 +256,7 @@ fn undoing_a_flush_brings_the_definitions_back_and_keeps_later_ones() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn dropping_an_index_during_its_change_deletes_all_of_its_documents() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -262,7 +268,7 @@ fn dropping_an_index_during_its_change_deletes_all_of_its_documents() {
 
 #[test]
 fn an_added_field_may_have_the_name_of_an_option() {
-    for program in [Program::Ochre, STACK].iter().filter(|it| it.is_available()) {
+    for program in &Program::ochre_and(&[STACK]) {
         let dir = TempDir::new("weight");
         let mut server = dir.run(program, &[]);
         let mut client = server.client();

@@ -95,6 +95,7 @@ fn sorted_items(reply: &Value) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn generated_queries_on_real_text_agree_with_redis_stack() {
     const EXPRESSIONS: [&str; 6] = [
         "floor(@length/7)^2%5",
@@ -104,9 +105,6 @@ fn generated_queries_on_real_text_agree_with_redis_stack() {
         "contains(@title,\"e\")",
         "format(\"%s-%s\",@page,startswith(@title,\"The\"))",
     ];
-    if !STACK.is_available() {
-        return;
-    }
 
     let seed = PrintSeed(seed());
     let mut corpus = Corpus::new(4000, seed.0);

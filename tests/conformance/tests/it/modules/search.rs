@@ -5,7 +5,7 @@ use ochre_testkit::line::show;
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
-use ochre_testkit::{Program, Server, TempDir};
+use ochre_testkit::{Program, Server, TempDir, tier};
 
 use super::STACK;
 use super::together::follow;
@@ -168,9 +168,11 @@ fn a_hybrid_query_fuses_two_lists() {
 
 #[test]
 fn a_temporary_index_expires_on_the_primary_and_deletes_its_documents() {
-    let pairs =
-        [[Program::Ochre, Program::Ochre], [STACK, Program::Ochre], [Program::Ochre, STACK]];
-    for programs in pairs.iter().filter(|it| it.iter().all(Program::is_available)) {
+    let mut pairs = vec![[Program::Ochre, Program::Ochre]];
+    if tier::is_second() {
+        pairs.extend([[STACK, Program::Ochre], [Program::Ochre, STACK]]);
+    }
+    for programs in pairs {
         let [primary, replica] =
             programs.each_ref().map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
         let mut client = primary.client();
@@ -193,7 +195,7 @@ fn a_temporary_index_expires_on_the_primary_and_deletes_its_documents() {
 
 #[test]
 fn a_new_replica_keeps_the_documents_of_a_temporary_index_that_is_in_use() {
-    for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
+    for program in Program::ochre_and(&[STACK]) {
         let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
         let replica = Server::start(&program, &[]);
         let mut client = primary.client();
@@ -234,7 +236,7 @@ fn an_index_without_a_lifetime_deletes_nothing() {
 
 #[test]
 fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
-    for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
+    for program in Program::ochre_and(&[STACK]) {
         let dir = TempDir::new("temporary");
         let mut server = dir.run(&program, &[]);
         for line in ["FT.CREATE short TEMPORARY 3 SCHEMA t TEXT", "HSET d t word", "SAVE"] {
@@ -273,10 +275,8 @@ fn a_temporary_index_outlives_the_wait_of_a_query() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redisearch_gets_the_index_definitions_after_a_full_synchronization() {
-    if !STACK.is_available() {
-        return;
-    }
     let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
     let mut client = primary.client();
     for line in [
@@ -410,6 +410,7 @@ fn a_large_field_cannot_be_multiplied_or_searched_in_quadratic_time() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn hostile_queries_are_stopped_by_limits() {
     let server = Server::ochre(&[]);
     let mut client = server.client();
@@ -453,10 +454,8 @@ fn hostile_queries_are_stopped_by_limits() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn index_definitions_load_from_a_redisearch_file() {
-    if !STACK.is_available() {
-        return;
-    }
     let dir = TempDir::new("stack");
     let theirs = dir.run(&STACK, &[]);
     let mut client = theirs.client();

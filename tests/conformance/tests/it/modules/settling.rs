@@ -42,6 +42,7 @@ fn await_link(replica: &mut Client) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn eight_readers_find_what_eight_writers_have_written() {
     let dir = TempDir::new("settling");
     let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
@@ -127,6 +128,7 @@ impl Drop for EndsAll<'_> {
 
 /// More queries wait for the scan than there are spare threads, and more writes than a lane holds.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn clients_that_wait_for_an_index_block_no_other_client() {
     let server = Server::ochre(&[]);
     let mut client = server.client();

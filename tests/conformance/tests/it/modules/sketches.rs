@@ -2,6 +2,7 @@
 
 use ochre_base::rng::Rng;
 use ochre_testkit::line::show;
+use ochre_testkit::oracle::Pair;
 use ochre_testkit::{Client, Server};
 
 use super::STACK;
@@ -9,14 +10,19 @@ use crate::{PrintSeed, seed};
 
 /// Runs a test with a client of Ochre, one of the reference, and a generator.
 fn with_both(test: impl FnOnce(&mut [Client; 2], &mut Rng)) {
-    if !STACK.is_available() {
-        return;
-    }
     let options = ["--rdbcompression", "no"];
     let servers = [Server::ochre(&options), Server::start(&STACK, &options)];
     let seed = seed();
     let _print = PrintSeed(seed);
     test(&mut servers.each_ref().map(Server::client), &mut Rng::new(seed));
+}
+
+/// Like [`with_both`], for a test whose requests are the same in each run.
+fn with_recording(test: impl FnOnce(&mut [Client; 2], &mut Rng)) {
+    let pair = Pair::recorded(&STACK, &["--rdbcompression", "no"], &[]);
+    let seed = PrintSeed(seed());
+    test(&mut pair.connect(), &mut Rng::new(seed.0));
+    pair.finish();
 }
 
 /// Sends a line to both, and compares the replies. The texts of errors may differ.
@@ -39,8 +45,9 @@ fn item(rng: &mut Rng) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_same_commands_give_the_same_replies_and_payloads() {
-    with_both(|both, rng| {
+    with_recording(|both, rng| {
         for round in 0..60 {
             let [a, b, c] = [40, 4, 4].map(|max| 1 + rng.below(max));
             let error = rng.unit_f64().powi(4).max(1e-9);
@@ -92,6 +99,7 @@ fn the_same_commands_give_the_same_replies_and_payloads() {
 
 /// Their updates differ: a top-k sketch draws random numbers, and Ochre's digests are finer.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn top_k_sketches_and_t_digests_stay_usable_on_the_other_server() {
     with_both(|both, rng| {
         for (from, to, count) in [(0, 1, 0), (1, 0, 0), (0, 1, 69), (0, 1, 500), (1, 0, 500)] {
@@ -131,6 +139,7 @@ fn top_k_sketches_and_t_digests_stay_usable_on_the_other_server() {
 
 /// The reference does not save that sample itself, but only the bounds.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_t_digest_from_redis_stack_keeps_its_only_sample() {
     with_both(|[ours, theirs], _| {
         theirs.line("TDIGEST.CREATE k");
@@ -141,6 +150,7 @@ fn a_t_digest_from_redis_stack_keeps_its_only_sample() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_t_digest_from_redisbloom_stays_accurate_with_more_samples() {
     with_both(|[ours, theirs], _| {
         // Both rounds cover 0 to 1200 evenly.
@@ -163,6 +173,7 @@ fn a_t_digest_from_redisbloom_stays_accurate_with_more_samples() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn chunks_of_scandump_load_on_the_other_server() {
     with_both(|both, _| {
         for (family, from, to) in [("BF", 0, 1), ("BF", 1, 0), ("CF", 0, 1), ("CF", 1, 0)] {

@@ -351,10 +351,8 @@ fn restore(from: &mut Client, to: &mut Client, key: &str) {
 
 /// The reference leaves rules out of its payloads. Its files have them: see the test of replicas.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn payloads_cross_in_both_directions() {
-    if !STACK.is_available() {
-        return;
-    }
     let pair = &mut Pair::start(&STACK, &[]);
     let (ours, theirs) = pair.client("a");
     let mut work = Workload::new(seed());
@@ -399,10 +397,8 @@ fn replicate(primary: &Server, replica: &Server) -> (Client, Client) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn series_replicate_to_and_from_redis_stack() {
-    if !STACK.is_available() {
-        return;
-    }
     let ours = Server::ochre(DEBUG);
     let theirs = Server::start(&STACK, DEBUG);
     let (mut writer, mut reader) = replicate(&ours, &theirs);

@@ -180,8 +180,9 @@ fn replicas_files_and_copies_have_the_same_digest() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn all_types_replicate_to_and_from_redis() {
-    for sample in SAMPLES.iter().filter(|sample| sample.peer.is_available()) {
+    for sample in SAMPLES {
         for programs in [[&sample.peer, &Program::Ochre], [&Program::Ochre, &sample.peer]] {
             let [primary, replica] =
                 programs.map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
@@ -198,8 +199,9 @@ fn all_types_replicate_to_and_from_redis() {
 
 /// The reference, Ochre and the reference again run in one directory, with all of its types.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn files_and_migrate_carry_all_types_from_redis_and_back() {
-    for peer in [STACK, Program::Redis("redis88")].into_iter().filter(Program::is_available) {
+    for peer in [STACK, Program::Redis("redis88")] {
         let samples = Vec::from_iter(SAMPLES.iter().filter(|sample| sample.peer == peer));
         let read =
             |client: &mut Client| Vec::from_iter(samples.iter().map(|it| client.shown(it.read)));
@@ -242,6 +244,7 @@ fn files_and_migrate_carry_all_types_from_redis_and_back() {
 
 /// The values are large enough to be sent once, and then to be followed by their commands.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn both_kinds_of_slot_move_carry_all_types() {
     let cluster = Cluster::start(&[&Program::Ochre; 2], 2);
     let model = Server::ochre(&[]);
@@ -271,6 +274,7 @@ fn both_kinds_of_slot_move_carry_all_types() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn eviction_frees_documents_and_their_index() {
     let server = Server::ochre(&["--maxmemory-policy", "allkeys-lru"]);
     let mut client = server.client();

@@ -11,19 +11,15 @@ use ochre_testkit::oracle::{Norm, Pair, Resp};
 use ochre_testkit::{Client, Program, Value};
 
 use crate::support::{strings_of, text_of};
-use crate::{PrintSeed, both_protocols, check_pinned, seed};
+use crate::{PrintSeed, both_protocols, check_pinned, redis_pair, seed};
 
 const REFERENCE: Program = Program::Redis("redis88");
 /// The options that shape a set. The vectors of the random tests have 12 numbers.
 const SHAPES: [(&str, &str); 4] =
     [("", "NOQUANT"), ("", "Q8 M 4"), ("", "BIN"), ("REDUCE 7", "NOQUANT M 6")];
 
-fn reference_pair() -> Option<Pair> {
-    REFERENCE.is_available().then(|| Pair::start(&REFERENCE, &[]))
-}
-
 fn compare(script: &str) {
-    let Some(mut pair) = reference_pair() else { return };
+    let mut pair = redis_pair(&[]);
     both_protocols(&mut pair, script, "");
     pair.finish();
 }
@@ -219,7 +215,7 @@ fn filter_expressions_match_redis() {
         {"a":,"n":5};{"a":-1e+5,"b":null,"n":"5"}"#;
     let cases = |text: &'static str| text.lines().flat_map(|line| line.trim().split(';'));
 
-    let Some(mut pair) = reference_pair() else { return };
+    let mut pair = redis_pair(&[]);
     pair.run(&["VADD", "k", "VALUES", "1", "1", "a", "SETATTR", ATTRIBUTES], &[]);
     for expression in cases(EXPRESSIONS) {
         pair.run(&["VSIM", "k", "ELE", "a", "FILTER", expression], &[]);
@@ -280,7 +276,7 @@ fn info(client: &mut Client, key: usize, ignored: &[&str]) -> Vec<Vec<Value>> {
 
 #[test]
 fn random_commands_match_redis() {
-    let Some(mut pair) = reference_pair() else { return };
+    let mut pair = redis_pair(&[]);
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     for _ in 0..4000 {
@@ -308,8 +304,9 @@ fn random_commands_match_redis() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn dump_and_restore_carry_the_graph_both_ways() {
-    let Some(mut pair) = reference_pair() else { return };
+    let mut pair = Pair::start(&REFERENCE, &[]);
     let seed = PrintSeed(seed());
     let mut rng = Rng::new(seed.0);
     for key in 0..SHAPES.len() {

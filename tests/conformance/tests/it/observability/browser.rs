@@ -3,8 +3,6 @@
 use std::path::Path;
 
 use ochre_conformance::libraries::{check_types, node};
-use ochre_testkit::server::in_path;
-use ochre_testkit::skip::may_use;
 use ochre_testkit::{Client, Program, Server, login};
 
 use super::open_port;
@@ -18,53 +16,47 @@ fn visit(run: &str, mut client: Client, port: u16) {
     node("console.mjs", &[run.into(), port.to_string(), console.to_string(), user.into()]);
 }
 
-fn has_time() -> bool {
-    may_use("the whole tour in Chromium", in_path("chromium").is_some())
-}
-
 #[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
 fn the_javascript_passes_the_type_check() {
     check_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/console"));
 }
 
 #[test]
+#[ignore = "needs Chromium: cargo xtask ci tools"]
 fn an_incident_is_seen_and_undone() {
     let server = Server::ochre(&["--appendonly", "yes"]);
     visit("quick", server.client(), server.port());
 }
 
 #[test]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn every_screen_works_in_every_state() {
-    if has_time() {
-        let server = Server::ochre(&["--appendonly", "yes"]);
-        visit("all", server.client(), server.port());
-    }
+    let server = Server::ochre(&["--appendonly", "yes"]);
+    visit("all", server.client(), server.port());
 }
 
 #[test]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn the_key_browser_works_among_a_million_keys() {
-    if has_time() {
-        let server = crate::support::debug_server(&["--appendonly", "yes"]);
-        assert_eq!(server.client().shown("DEBUG POPULATE 1000000 user"), "OK");
-        visit("browse", server.client(), server.port());
-    }
+    let server = crate::support::debug_server(&["--appendonly", "yes"]);
+    assert_eq!(server.client().shown("DEBUG POPULATE 1000000 user"), "OK");
+    visit("browse", server.client(), server.port());
 }
 
 #[test]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn every_screen_works_in_a_sentinel_group() {
-    if has_time() {
-        let servers = three(&Program::Ochre);
-        let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, servers[0].port(), 2, &[]));
-        settled(&watchers);
-        visit("sentinel", servers[0].client(), servers[0].port());
-    }
+    let servers = three(&Program::Ochre);
+    let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, servers[0].port(), 2, &[]));
+    settled(&watchers);
+    visit("sentinel", servers[0].client(), servers[0].port());
 }
 
 #[test]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn every_screen_works_in_a_cluster() {
-    if has_time() {
-        let lines = "requirepass sesame\nmasterauth sesame\nrepl-ping-replica-period 1";
-        let cluster = Cluster::start_with(&[&Program::Ochre; 6], 3, lines);
-        visit("cluster", cluster.0[0].client(), cluster.0[0].port());
-    }
+    let lines = "requirepass sesame\nmasterauth sesame\nrepl-ping-replica-period 1";
+    let cluster = Cluster::start_with(&[&Program::Ochre; 6], 3, lines);
+    visit("cluster", cluster.0[0].client(), cluster.0[0].port());
 }

@@ -177,6 +177,7 @@ fn guessing_passwords_is_slowed_and_logged() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn slow_and_huge_requests_block_no_other_client() {
     let (_server, page) = logged_in();
     let mut slow = Vec::from_iter((0..200).map(|_| connect(page.port)));

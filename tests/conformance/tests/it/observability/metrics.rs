@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::server::in_path;
-use ochre_testkit::skip::may_use;
 use ochre_testkit::{Server, free_port};
 
 use super::{get, open_port};
@@ -122,10 +120,8 @@ fn the_dashboard_and_the_alerts_use_metrics_that_exist() {
 }
 
 #[test]
+#[ignore = "needs promtool: cargo xtask ci peers"]
 fn promtool_accepts_metrics_and_rules() {
-    if !may_use("promtool", in_path("promtool").is_some()) {
-        return;
-    }
     let rules = packaged("prometheus/alerts.yaml");
     assert!(
         Command::new("promtool").args(["check", "rules"]).arg(rules).status().unwrap().success()

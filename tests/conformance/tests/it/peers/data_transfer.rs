@@ -129,9 +129,6 @@ fn by_migrate(from: &Program, to: &Program, fields_expire: bool) {
 
 /// Tests every migration method in both directions.
 fn both_ways(peer: &Program, options: &[bool]) {
-    if !peer.is_available() {
-        return;
-    }
     for &fields_expire in options {
         for way in WAYS {
             way(peer, &Program::Ochre, fields_expire);
@@ -141,25 +138,26 @@ fn both_ways(peer: &Program, options: &[bool]) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_moves_from_redis_7_and_back() {
     both_ways(&Program::Redis7, &[false]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_moves_from_redis_8_and_back() {
     both_ways(&Program::Redis8, &[false, true]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn data_moves_from_valkey_9_and_back() {
     both_ways(&Program::Valkey9, &[false]);
     // Redis and Valkey encode field TTLs differently. Files and payloads default to the Redis
     // format; replication and MIGRATE adapt to the receiver.
-    if Program::Valkey9.is_available() {
-        for way in &WAYS {
-            way(&Program::Valkey9, &Program::Ochre, true);
-        }
-        by_replica(&Program::Ochre, &Program::Valkey9, true);
-        by_migrate(&Program::Ochre, &Program::Valkey9, true);
+    for way in &WAYS {
+        way(&Program::Valkey9, &Program::Ochre, true);
     }
+    by_replica(&Program::Ochre, &Program::Valkey9, true);
+    by_migrate(&Program::Ochre, &Program::Valkey9, true);
 }

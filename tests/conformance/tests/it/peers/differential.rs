@@ -438,9 +438,6 @@ fn compare(pair: &mut Pair, templates: &str, round: u64, count: usize) {
 
 /// Compares the given command families with the server of another value of `compat`.
 fn other(peer: &Program, families: &[&str]) {
-    if !peer.is_available() {
-        return;
-    }
     let _seed = PrintSeed(seed());
     let mut pair = Pair::start_as(peer, &["--enable-debug-command", "yes"], compat_of(peer));
     for round in 0..2 {
@@ -545,16 +542,19 @@ fn random_commands_of_all_families_match_redis() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn random_commands_match_redis_7_0() {
     other(&Program::Redis7, &[&FAMILIES[..], &[PLACES]].concat());
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn random_commands_match_redis_7_2() {
     other(&Program::Redis("redis72"), &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn random_commands_match_valkey_9() {
     other(&Program::Valkey9, &[&FAMILIES[..], &[PLACES, STREAMS]].concat());
 }

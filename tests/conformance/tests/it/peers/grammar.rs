@@ -16,6 +16,9 @@ use ochre_testkit::sample::{self, Choices, Row};
 
 use crate::{PrintSeed, REDIS, compat_of, recorded_pair, seed};
 
+/// The calls of each command in each protocol.
+const TRIES: usize = 40;
+
 /// Commands whose replies show how a value is stored, or who else is there.
 const INTERNAL: [&str; 8] = [
     "arinfo",
@@ -115,6 +118,8 @@ fn norms(row: &Row, command: &[Vec<u8>], is_default: bool) -> Vec<Norm> {
         // These have dates, or a set's own order.
         || has("FULL")
         || has("BY") && has("set")
+        // It goes on beyond a gap, as COMPAT.md says. `modules::array` compares it.
+        || row.name == "arlastitems"
     {
         norms.push(Norm::Kind);
     }
@@ -149,10 +154,11 @@ fn read_back(pair: &mut Pair, command: &[Vec<u8>]) {
     }
 }
 
-fn compare(mut pair: Pair, is_default: bool) {
+/// Tries each command so many times in each protocol, unless `OCHRE_COMMANDS` asks for more.
+fn compare(mut pair: Pair, is_default: bool, tries: usize) {
     let _seed = PrintSeed(seed());
     let asked = std::env::var("OCHRE_COMMANDS").ok();
-    let tries = asked.map_or(40, |text| text.parse::<usize>().unwrap() / 100);
+    let tries = asked.map_or(tries, |text| text.parse::<usize>().unwrap() / 100);
     let mut rng = Rng::new(seed());
     let mut errors = Errors::default();
     let rows = sample::rows(pair.client("a").1);
@@ -208,27 +214,35 @@ fn compare(mut pair: Pair, is_default: bool) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_default_answers_as_redis_8_8() {
-    compare(recorded_pair(&REDIS, &[]), true);
+    compare(recorded_pair(&REDIS, &[]), true, TRIES);
+}
+
+/// So few calls do not draw every error text from the peer, so any error equals any other.
+#[test]
+fn a_few_calls_of_each_command_are_answered_as_by_redis_8_8() {
+    compare(recorded_pair(&REDIS, &[]), false, 5);
 }
 
 fn other(peer: &Program) {
-    if peer.is_available() {
-        compare(Pair::start_as(peer, &[], compat_of(peer)), false);
-    }
+    compare(Pair::start_as(peer, &[], compat_of(peer)), false, TRIES);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn compat_answers_as_redis_7_0() {
     other(&Program::Redis7);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn compat_answers_as_redis_7_2() {
     other(&Program::Redis("redis72"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn compat_answers_as_valkey_9() {
     other(&Program::Valkey9);
 }

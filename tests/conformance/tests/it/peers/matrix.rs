@@ -430,9 +430,6 @@ fn stream(ask: &mut Ask<'_>, has_counters: bool) -> Vec<String> {
 }
 
 fn both_ways(peer: Program) {
-    if !peer.is_available() {
-        return;
-    }
     let version = peer.version().unwrap();
     let mut trial = Trial::new(peer);
     let _print = PrintSeed(trial.seed);
@@ -462,31 +459,37 @@ fn both_ways(peer: Program) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_redis_6_2_and_back() {
     both_ways(Program::Redis("redis62"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_redis_7_0_and_back() {
     both_ways(Program::Redis7);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_redis_7_2_and_back() {
     both_ways(Program::Redis("redis72"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_redis_8_0_and_back() {
     both_ways(Program::Redis8);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_redis_8_8_and_back() {
     both_ways(Program::Redis("redis88"));
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_encoding_moves_from_valkey_9_1_and_back() {
     both_ways(Program::Valkey9);
 }

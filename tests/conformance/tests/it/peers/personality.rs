@@ -7,19 +7,17 @@
 use std::collections::BTreeMap;
 
 use ochre_testkit::line::{show, words};
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::support::{debug_server, reply_text, text_of};
 
 /// Each `compat` value with its reference server.
-pub(crate) fn families() -> Vec<(&'static str, Program)> {
-    let all = [
-        ("redis-7.0", Program::Redis7),
-        ("redis-8", Program::Redis("redis88")),
-        ("valkey-9", Program::Valkey9),
-    ];
-    all.into_iter().filter(|(_, program)| program.is_available()).collect()
-}
+pub(crate) const FAMILIES: [(&str, Program); 3] = [
+    ("redis-7.0", Program::Redis7),
+    ("redis-8", Program::Redis("redis88")),
+    ("valkey-9", Program::Valkey9),
+];
 
 /// A server and its named clients.
 pub(crate) struct Side {
@@ -66,29 +64,43 @@ fn plain(value: Value) -> Value {
     }
 }
 
+/// The lines of a script that are for this value of `compat`, without their marks.
+fn lines_for<'s>(compat: &str, script: &'s str) -> Vec<&'s str> {
+    let lines = script.lines().map(str::trim).filter(|line| !line.is_empty());
+    let chosen = lines.filter_map(|line| {
+        let line = match line.strip_prefix('-') {
+            Some(_) if compat == "redis-8" => return None,
+            rest => rest.unwrap_or(line),
+        };
+        match (line.strip_prefix('!'), line.strip_prefix("V ")) {
+            (Some(_), _) if compat == "redis-7.0" => None,
+            (_, Some(_)) if compat != "valkey-9" => None,
+            (Some(rest), _) | (_, Some(rest)) => Some(rest),
+            _ => Some(line),
+        }
+    });
+    chosen.collect()
+}
+
+fn replies(mut side: Side, lines: &[&str]) -> Vec<String> {
+    let run = |line: &&str| match line.split_once(": ") {
+        Some((name, command)) if name.len() == 1 => side.run(name, &words(command)),
+        _ => side.run("", &words(line)),
+    };
+    lines.iter().map(run).collect()
+}
+
 /// Runs a script on both sides, for each family.
 pub(crate) fn same(options: &[&str], script: &str) {
     let mut differences = Vec::new();
-    for (compat, program) in families() {
-        let ours = [options, &["--compat", compat]].concat();
-        let mut sides = [Side::new(&Program::Ochre, &ours), Side::new(&program, options)];
-        for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            let line = match line.strip_prefix('-') {
-                Some(_) if compat == "redis-8" => continue,
-                rest => rest.unwrap_or(line),
-            };
-            let line = match (line.strip_prefix('!'), line.strip_prefix("V ")) {
-                (Some(_), _) if compat == "redis-7.0" => continue,
-                (_, Some(_)) if compat != "valkey-9" => continue,
-                (Some(rest), _) | (_, Some(rest)) => rest,
-                _ => line,
-            };
-            let (name, command) = match line.split_once(": ") {
-                Some((name, command)) if name.len() == 1 => (name, command),
-                _ => ("", line),
-            };
-            let args = words(command);
-            let [ours, theirs] = sides.each_mut().map(|side| side.run(name, &args));
+    for (compat, program) in FAMILIES {
+        let lines = lines_for(compat, script);
+        let own_options = [options, &["--compat", compat]].concat();
+        let ours = replies(Side::new(&Program::Ochre, &own_options), &lines);
+        let question = [options, &lines].concat().join("\n");
+        let theirs = recorded(&question, || replies(Side::new(&program, options), &lines));
+
+        for (line, (ours, theirs)) in lines.iter().zip(ours.iter().zip(&theirs)) {
             if ours != theirs {
                 differences.push(format!("{compat}> {line}\n  ours   {ours}\n  theirs {theirs}"));
             }
@@ -235,7 +247,8 @@ fn events_of_a_field_ttl_in_the_past_follow_compat() {
         let events = std::iter::repeat_with(|| text_of(&listener.reply()));
         Vec::from_iter(events.take_while(|text| !text.starts_with("pong")))
     };
-    for (compat, peer) in families().into_iter().filter(|(compat, _)| *compat != "redis-7.0") {
-        assert_eq!(events(debug_server(&["--compat", compat])), events(Server::start(&peer, &[])));
+    for (compat, peer) in FAMILIES.into_iter().filter(|(compat, _)| *compat != "redis-7.0") {
+        let theirs = recorded(&script.join("\n"), || events(Server::start(&peer, &[])));
+        assert_eq!(events(debug_server(&["--compat", compat])), theirs);
     }
 }

@@ -217,6 +217,7 @@ fn propagation_error_behavior_can_end_the_replica() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_hash_that_had_a_field_ttl_is_readable_by_redis_7_0() {
     let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
     let mut client = primary.client();
@@ -244,6 +245,7 @@ fn an_ochre_replica_saves_in_the_format_of_its_primary() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
     let dir = TempDir::new("outdated");
     let options = ["--appendonly", "yes"];
@@ -280,11 +282,9 @@ fn deduplication_and_released_entries_reach_an_ochre_replica() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_configuration_of_redis_8_8_is_accepted() {
     let redis = Program::Redis("redis88");
-    if !redis.is_available() {
-        return;
-    }
     let theirs = Server::start(&redis, &[]);
     let ours = Server::ochre(&[]);
     let mut theirs = theirs.client();
@@ -317,6 +317,7 @@ fn under_lrm_only_writes_refresh_a_key() {
 
 /// The diverged replica has the better `replica-priority`, and as high an offset.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_sentinel_of_redis_promotes_the_sound_replica() {
     let mut primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
     let sound = Server::ochre(&[]);
@@ -363,6 +364,7 @@ fn a_single_file_aof_loads_if_the_aof_directory_is_its_own() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_new_type_under_an_old_version_reaches_an_old_replica() {
     let options = ["--repl-diskless-sync-delay", "0"];
     let primary = Server::ochre(&options);

@@ -70,6 +70,7 @@ fn a_replica_takes_no_backup_before_it_has_synchronized() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_backup_in_a_directory_can_be_restored() {
     simulate!();
     let work = TempDir::new("backup-work");

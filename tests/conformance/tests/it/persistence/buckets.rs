@@ -11,18 +11,12 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::skip::may_use;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Program, Server, TempDir, free_port};
 
 use crate::persistence::backups::{await_backup, backup_field, fails_to_start};
 use crate::persistence::save_format::stop;
 use ochre_conformance::libraries::python_programs;
-
-/// Whether the server can use buckets. If it cannot, the check is recorded as skipped.
-fn has_object_stores() -> bool {
-    may_use("a server with object-stores", std::env::var_os("OCHRE_TEST_BUCKETS").is_some())
-}
 
 /// The server's environment variables for S3.
 fn s3_environment(port: u16) -> Vec<String> {
@@ -35,10 +29,8 @@ fn s3_environment(port: u16) -> Vec<String> {
 
 /// A destination that takes connections and never answers does not hold up shutdown.
 #[test]
+#[ignore = "needs the feature object-stores: cargo xtask ci buckets"]
 fn a_shutdown_does_not_wait_for_the_bucket() {
-    if !has_object_stores() {
-        return;
-    }
     let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let environment = s3_environment(silent.local_addr().unwrap().port());
     let prefix: Vec<&str> = environment.iter().map(String::as_str).collect();
@@ -107,10 +99,8 @@ impl Drop for Moto {
 }
 
 #[test]
+#[ignore = "needs the feature object-stores: cargo xtask ci buckets"]
 fn a_backup_in_s3_can_be_restored() {
-    if !has_object_stores() {
-        return;
-    }
     let work = TempDir::new("backup-s3");
     let moto = Moto::start(&work);
     let environment = s3_environment(moto.port);

@@ -38,10 +38,7 @@ fn with_data(program: &Program) -> Server {
 
 #[test]
 fn the_checkers_accept_files_of_ochre_redis_and_valkey() {
-    for program in [Program::Ochre, Program::Redis7, Program::Valkey9, Program::Redis8] {
-        if !program.is_available() {
-            continue;
-        }
+    for program in Program::ochre_and(&[Program::Redis7, Program::Valkey9, Program::Redis8]) {
         let server = with_data(&program);
         let dump = server.dir().join("dump.rdb");
         let (code, text) = run(&ochre(), &["--check-rdb", dump.to_str().unwrap()], "");
@@ -112,6 +109,7 @@ fn check_aof(dir: &TempDir, options: &[&str]) -> (i32, String) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_torn_checksum_line_that_redis_has_appended_to_is_repaired_without_loss() {
     // A write of a sector or more announces its size, and its zeros must not count as a hole.
     let large = format!(r#"SET a "{}""#, r"\x00".repeat(2000));
@@ -152,5 +150,5 @@ fn the_copy_for_other_tools_has_all_data_and_no_checksum_line() {
 
     let bytes = std::fs::read(&copy).unwrap();
     assert_eq!(String::from_utf8_lossy(&bytes).matches("\r\n#").count(), 1);
-    assert_eq!(session(&other, &Program::Redis7, &["DEBUG DIGEST"]), digest);
+    assert_eq!(session(&other, &Program::redis7_or_ochre(), &["DEBUG DIGEST"]), digest);
 }

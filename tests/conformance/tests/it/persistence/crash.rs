@@ -9,6 +9,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
@@ -18,7 +19,7 @@ use crate::{PrintSeed, seed};
 /// Number of writing clients.
 const WRITERS: usize = 3;
 /// Default rounds per mode; `OCHRE_ROUNDS` overrides it.
-const ROUNDS: usize = 50;
+const ROUNDS: u64 = 50;
 /// A server is killed at most this many milliseconds after its clients began.
 const LIFE_MS: u64 = 120;
 /// Bytes of a value that makes the files grow, so that rewrites and snapshots take some time.
@@ -111,7 +112,7 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
     let dir = TempDir::new(name);
     let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::default()).collect();
     let asked = std::env::var("OCHRE_ROUNDS").ok().and_then(|text| text.parse().ok());
-    for round in 0..asked.unwrap_or(ROUNDS) {
+    for round in 0..asked.unwrap_or(cases::count(ROUNDS)) {
         let mut server = start(&dir, fsync);
         check(&mut server.client(), &writers, &format!("{name}, round {round}"));
         let port = server.port();
@@ -175,16 +176,19 @@ fn data_survives_sigkill_under_always() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigkill_under_everysec() {
     rounds("crash-everysec", "everysec", Meanwhile::Nothing);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigkill_while_the_file_is_rewritten() {
     rounds("crash-rewrite", "always", Meanwhile::Rewrite);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigkill_while_a_snapshot_is_taken() {
     rounds("crash-save", "everysec", Meanwhile::Save);
 }

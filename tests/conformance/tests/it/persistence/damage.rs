@@ -52,6 +52,7 @@ fn refused_start(dir: &TempDir) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn damage_prevents_startup_and_the_suggested_repair_works() {
     let value = format!("value:95:{}", "x".repeat(1000));
     for (from, to) in [
@@ -73,6 +74,7 @@ fn damage_prevents_startup_and_the_suggested_repair_works() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_damaged_manifest_or_an_emptied_base_file_prevents_startup() {
     for (from, to) in
         [("type i", "type h"), ("type b", "type h"), ("file ", "# "), ("type b\n", "type b\x0b")]
@@ -94,6 +96,7 @@ fn a_file_missing_from_the_manifest_is_reported() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn bytes_synced_at_startup_are_not_mistaken_for_a_torn_write() {
     let dir = written(&["CONFIG SET appendfsync no", &format!("SET last {}", "y".repeat(2000))]);
     drop(dir.server(AOF));
@@ -141,11 +144,9 @@ fn a_person_deletes_a_flushall_with_an_editor() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_can_append_to_an_aof_of_ochre() {
     for peer in [Program::Redis7, Program::Valkey9, Program::Redis("redis88")] {
-        if !peer.is_available() {
-            continue;
-        }
         let dir = written(&["INCR n"]);
         assert_eq!(dir.run(&peer, AOF).client().integer("INCR n"), 2);
         let server = dir.server(AOF);
@@ -193,6 +194,7 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_base_of_commands_is_loaded_whole_or_not_at_all() {
     const BASE: &str = "appendonlydir/appendonly.aof.2.base.aof";
     let dir = written(&[]);

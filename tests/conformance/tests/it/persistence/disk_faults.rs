@@ -23,6 +23,7 @@ fn an_aof_that_ends_in_zeros_counts_as_truncated() {
 
 /// A link to itself cannot be looked up, even by root.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_data_file_that_cannot_be_looked_up_prevents_startup() {
     for (name, append_only) in [
         ("dump.rdb", "no"),

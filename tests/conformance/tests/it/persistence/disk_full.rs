@@ -85,6 +85,7 @@ fn has(client: &mut Client, n: usize) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn aof_writes_resume_when_disk_space_is_free() {
     let dir = TempDir::new("full-aof");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec", "--io-threads", "2"];
@@ -119,6 +120,7 @@ fn aof_writes_resume_when_disk_space_is_free() {
 /// Data that could not be written before the cut stays in its own increment, where its database is
 /// selected.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_rewrite_on_a_full_disk_changes_nothing() {
     let dir = TempDir::new("full-rewrite");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec"];
@@ -142,6 +144,7 @@ fn a_rewrite_on_a_full_disk_changes_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn writes_before_the_disk_was_full_are_intact() {
     let dir = TempDir::new("full-kill");
     let options = ["--appendonly", "yes", "--appendfsync", "everysec"];
@@ -156,6 +159,7 @@ fn writes_before_the_disk_was_full_are_intact() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn appendfsync_always_exits_on_a_full_disk() {
     let dir = TempDir::new("full-always");
     let options = ["--appendonly", "yes", "--appendfsync", "always"];
@@ -174,6 +178,7 @@ fn appendfsync_always_exits_on_a_full_disk() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
     let dir = TempDir::new("full-rdb");
     let mut server = start(&dir, &LIMITED, &["--save", "3600 100000"]);
@@ -206,6 +211,7 @@ fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_rewrite_that_does_not_fit_harms_nothing() {
     let dir = TempDir::new("full-rewrite");
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "yes"];
@@ -243,6 +249,7 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_full_aof_stops_the_shutdown_until_it_is_switched_off() {
     let dir = TempDir::new("full-aof-off");
     let server = start(&dir, &LIMITED, &["--appendonly", "yes"]);

@@ -49,6 +49,7 @@ fn writes_are_refused_while_fsync_fails_and_accepted_when_the_disk_is_back() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn after_a_failed_fsync_waitaof_acknowledges_only_rewritten_data() {
     let mut trial = Trial::new(EVERYSEC);
     let first = trial.disk.moment_count();
@@ -58,6 +59,7 @@ fn after_a_failed_fsync_waitaof_acknowledges_only_rewritten_data() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn with_appendfsync_always_a_restart_does_not_append_after_lost_bytes() {
     let mut trial = Trial::new("--appendonly yes --appendfsync always");
     let first = trial.disk.moment_count();
@@ -122,6 +124,7 @@ fn failed_attempts_leave_no_files() {
 
 /// Each call of the workload fails in turn, whatever its kind. The power then fails too.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn acknowledged_writes_survive_any_single_failed_disk_call() {
     for failing in 0.. {
         let mut trial = Trial::new("--appendonly yes --appendfsync no");

@@ -172,7 +172,7 @@ fn a_complete_leftover_stays_beside_an_outdated_aof() {
 
 /// `OCHRE_OTHER_SERVER` is a build for another processor, or of an older commit.
 #[test]
-#[ignore = "the steps `arm` and `upgrade` run it"]
+#[ignore = "needs another build: cargo xtask ci upgrade"]
 fn data_moves_to_another_build_and_back() {
     let other = Program::At(std::env::var_os("OCHRE_OTHER_SERVER").unwrap().into());
     let this = Program::At(Program::Ochre.find().unwrap());

@@ -125,6 +125,7 @@ const EXPIRE: &[&str] = &["PEXPIRE", "1"];
 const UNLINK: &[&str] = &["UNLINK"];
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_save_or_rewrite_causes_no_eviction() {
     for command in ["BGSAVE", "BGREWRITEAOF"] {
         let mut cache = Cache::full(STRING);
@@ -135,6 +136,7 @@ fn a_slow_save_or_rewrite_causes_no_eviction() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_replica_that_does_not_read_causes_no_eviction() {
     let hash = &["HSET", "a", "{}", "b", "{}", "c", "{}", "d", "{}", "e", "{}", "f", "{}"];
     let list = &["RPUSH", "{}", "{}", "{}", "{}", "{}", "{}"];
@@ -147,6 +149,7 @@ fn a_replica_that_does_not_read_causes_no_eviction() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_flushed_database_that_a_snapshot_needs_causes_no_eviction() {
     let mut cache = Cache::full(STRING);
     let before = cache.client.integer("DBSIZE");
@@ -160,6 +163,7 @@ fn a_flushed_database_that_a_snapshot_needs_causes_no_eviction() {
 
 /// The snapshot keeps more than 64 MB, and the old values are more than `maxmemory` has room for.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn overwrites_and_a_slow_save_both_succeed() {
     let mut cache = Cache::new("noeviction", STRING);
     assert_eq!(cache.client.shown("CONFIG SET maxmemory 100mb"), "OK");
@@ -170,6 +174,7 @@ fn overwrites_and_a_slow_save_both_succeed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn clients_that_do_not_read_cause_no_eviction() {
     let mut cache = Cache::full(STRING);
     let mut subscribers = [(); 20].map(|()| cache.server.client());
@@ -188,6 +193,7 @@ fn clients_that_do_not_read_cause_no_eviction() {
 
 /// The snapshot needs every key that goes away, and new keys take their place.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn mass_expiry_and_deletion_during_a_snapshot_cause_no_eviction() {
     for task in ["BGSAVE", "BGREWRITEAOF", "PSYNC"] {
         for removal in [EXPIRE, UNLINK] {

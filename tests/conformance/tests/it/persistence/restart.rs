@@ -83,6 +83,7 @@ fn snapshots_survive_a_restart() {
 
 /// Ochre and redis-server load each other's RDB files.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_and_redis_load_each_others_snapshots() {
     let dir = TempDir::new("both-ways");
     let ours = dir.server(&["--compat", "redis-7.0", "--save", ""]);
@@ -103,6 +104,7 @@ fn ochre_and_redis_load_each_others_snapshots() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn bgsave_saves_while_clients_write() {
     simulate!();
     let dir = TempDir::new("background");
@@ -181,6 +183,7 @@ fn the_append_only_file_survives_kill() {
 
 /// Ochre and redis-server load each other's append-only files.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_and_redis_load_each_others_aof() {
     let dir = TempDir::new("aof-both-ways");
     let options = ["--appendonly", "yes", "--save", ""];

@@ -95,7 +95,7 @@ fn each_format_is_loaded_by_its_server() {
         let file = dir.join("dump.rdb");
         let bytes = std::fs::read(&file).unwrap();
         assert_eq!(&bytes[..9], magic, "{format}");
-        for program in programs.iter().filter(|program| program.is_available()) {
+        for program in &Program::ochre_and(&programs) {
             let theirs = dir.run(program, &[]);
             let mut client = theirs.client();
             assert_eq!(digest(&mut client), expected, "{} reads {format}", program.name());
@@ -113,6 +113,7 @@ fn each_format_is_loaded_by_its_server() {
 
 /// A base of the append-only file in the format of another server, with what follows it.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn append_only_files_move_to_redis_7() {
     let dir = TempDir::new("format-aof");
     let options = ["--appendonly", "yes", "--save-format", "redis-7.0"];
@@ -185,11 +186,9 @@ fn a_save_fails_if_the_format_cannot_hold_the_data() {
 
 /// Fields that expire, in the formats that have them.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn field_ttls_are_saved_in_the_formats_that_have_them() {
     for (format, program) in [("redis-8", Program::Redis8), ("valkey-9", Program::Valkey9)] {
-        if !program.is_available() {
-            continue;
-        }
         let dir = TempDir::new(&format!("format-fields-{format}"));
         let server = dir.server(&["--save-format", format]);
         let mut client = server.client();

@@ -5,11 +5,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::cases;
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, push_command};
 
-/// Elements of each collection.
-const SIZE: usize = 200_000;
+/// The number of elements in each collection.
+fn size() -> usize {
+    cases::count(200_000) as usize
+}
 
 /// Pipelines commands and returns the replies. Panics on an error reply.
 fn pipeline(client: &mut Client, commands: &[Vec<String>]) -> Vec<Value> {
@@ -55,7 +59,8 @@ fn fill(client: &mut Client, suffix: &str, size: usize) {
 /// Builds a transaction that moves amounts and members, rotates the list and advances the stream.
 /// Each collection records `tick`.
 fn transaction(seed: u64, tick: usize) -> Vec<Vec<String>> {
-    let at = |salt: u64| (seed.wrapping_mul(salt).wrapping_add(tick as u64 * 7919)) as usize % SIZE;
+    let at =
+        |salt: u64| (seed.wrapping_mul(salt).wrapping_add(tick as u64 * 7919)) as usize % size();
     let a = at(1_000_003);
     let b = at(998_244_353);
     [
@@ -68,7 +73,7 @@ fn transaction(seed: u64, tick: usize) -> Vec<Vec<String>> {
         format!("SMOVE other set member:{b}"),
         "LMOVE list list LEFT RIGHT".to_owned(),
         "LMOVE list list LEFT RIGHT".to_owned(),
-        format!("XADD stream MAXLEN = {SIZE} * n tick"),
+        format!("XADD stream MAXLEN = {} * n tick", size()),
         "HINCRBY hash ticks 1".to_owned(),
         "ZINCRBY zset 1 ticks".to_owned(),
         "INCR ticks".to_owned(),
@@ -118,7 +123,7 @@ fn eval(client: &mut Client, script: &str) -> i64 {
 
 /// Checks the invariants that hold between any two transactions.
 fn assert_consistent(client: &mut Client) {
-    let size = SIZE as i64;
+    let size = size() as i64;
     let ticks = integer(client, "GET ticks");
     assert!(ticks > 0, "the writers had begun");
     assert_eq!(integer(client, "HGET hash ticks"), ticks);
@@ -158,11 +163,12 @@ fn wait_until_saved(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn large_collections_are_saved_as_they_were_when_the_snapshot_began() {
     let dir = TempDir::new("large-collections");
     let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0", "--io-threads", "2"]);
     let mut client = server.client();
-    fill(&mut client, "", SIZE);
+    fill(&mut client, "", size());
     with_writers(&server, || {
         wait_until("they write", || client.cmd(&["GET", "ticks"]) != Value::NullBulk);
         client.cmd(&["BGSAVE"]);
@@ -170,12 +176,13 @@ fn large_collections_are_saved_as_they_were_when_the_snapshot_began() {
     });
     assert_consistent(&mut client);
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let theirs = dir.run(&Program::Redis7, &[]);
+    let theirs = dir.run(&Program::redis7_or_ochre(), &[]);
     assert_consistent(&mut theirs.client());
 }
 
 /// Keys that are deleted, moved, emptied or replaced just after the cut are intact in the file.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_deleted_just_after_a_snapshot_begins_is_still_saved() {
     let dir = TempDir::new("behind-the-cut");
     let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0"]);
@@ -241,17 +248,18 @@ fn data_deleted_just_after_a_snapshot_begins_is_still_saved() {
     client.send(&["SHUTDOWN", "NOSAVE"]);
     drop(server);
     std::fs::write(dir.join("dump.rdb"), first).unwrap();
-    let theirs = dir.run(&Program::Redis7, &[]);
+    let theirs = dir.run(&Program::redis7_or_ochre(), &[]);
     assert_eq!(digest_of(&mut theirs.client()), Value::Status(digest));
 }
 
 /// A cancelled snapshot does not affect the next one.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn cancelled_snapshots_leave_nothing_behind() {
     let dir = TempDir::new("cancelled");
     let server = dir.run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = server.client();
-    fill(&mut client, "", SIZE);
+    fill(&mut client, "", size());
     for _ in 0..3 {
         let mut batch = vec![words("BGSAVE")];
         batch.extend((0..50).flat_map(|tick| transaction(9, tick)));
@@ -270,7 +278,7 @@ fn cancelled_snapshots_leave_nothing_behind() {
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     let digest = digest_of(&mut client);
     client.send(&["SHUTDOWN", "NOSAVE"]);
-    let theirs = dir.run(&Program::Redis7, &[]);
+    let theirs = dir.run(&Program::redis7_or_ochre(), &[]);
     assert_eq!(digest_of(&mut theirs.client()), digest);
     assert_consistent(&mut theirs.client());
 }
@@ -282,7 +290,7 @@ fn a_rewrite_under_writes_gives_the_same_data() {
     let options = ["--appendonly", "yes", "--appendfsync", "no"];
     let mut server = dir.run(&Program::Ochre, &options);
     let mut client = server.client();
-    fill(&mut client, "", SIZE);
+    fill(&mut client, "", size());
     with_writers(&server, || {
         client.cmd(&["BGREWRITEAOF"]);
         wait_until("the rewrite is over", || {
@@ -299,12 +307,13 @@ fn a_rewrite_under_writes_gives_the_same_data() {
 
 /// A full synchronization under writes gives the replica the same data.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_replica_that_connects_during_writes_gets_the_same_data() {
     let dirs = [TempDir::new("sync-primary"), TempDir::new("sync-replica")];
     let primary = dirs[0].run(&Program::Ochre, &["--compat", "redis-7.0"]);
     let mut client = primary.client();
-    fill(&mut client, "", SIZE);
-    let replica = dirs[1].run(&Program::Redis7, &[]);
+    fill(&mut client, "", size());
+    let replica = dirs[1].run(&Program::redis7_or_ochre(), &[]);
     let mut theirs = replica.client();
     with_writers(&primary, || {
         let port = primary.port().to_string();
@@ -331,20 +340,17 @@ fn digest_of(client: &mut Client) -> Value {
 
 #[test]
 fn save_points_count_elements_as_redis_does() {
-    let servers = [ochre_testkit::Program::Ochre, ochre_testkit::Program::Redis7];
-    let mut clients = servers.map(|program| {
-        let server = Server::start(&program, &["--save", ""]);
-        (server.client(), server)
-    });
     let commands = "SADD s a b c d e f, SREM s a b, SPOP s 2, SPOP s 9, HSET h a 1 b 2 c 3, HDEL h a b, \
         RPUSH l 1 1 2 3 4 5 6, LREM l 0 1, LPOP l 2, SORT l STORE sorted, LTRIM l 2 2, ZADD z 1 a 2 b 3 c 4 d 5 e 6 f, \
         ZREM z a b, ZPOPMIN z 2, ZREMRANGEBYRANK z 0 1, GEOADD g 1 1 a 2 2 b, BITFIELD b SET u8 0 1 SET u8 8 1, \
         PFADD p a b c, PFADD p a d e";
-    for command in commands.split(", ") {
-        let [ours, theirs] = clients.each_mut().map(|(client, _)| {
+    let counts = |program| {
+        let server = Server::start(program, &["--save", ""]);
+        let mut client = server.client();
+        Vec::from_iter(commands.split(", ").map(|command| {
             client.line(command);
-            client.info("persistence", "rdb_changes_since_last_save")
-        });
-        assert_eq!(ours, theirs, "{command}");
-    }
+            format!("{command}: {}", client.info("persistence", "rdb_changes_since_last_save"))
+        }))
+    };
+    assert_eq!(counts(&Program::Ochre), recorded(commands, || counts(&Program::Redis7)));
 }

@@ -8,10 +8,11 @@
 //!
 //! The server must start without help, in a state of the history that is not older than the last
 //! confirmed one. The power is also cut after each operation of those starts, and after one more
-//! confirmed write.
+//! confirmed write. A plain `cargo test` tries only some of the moments, and always the last.
 
 use std::collections::HashSet;
 
+use ochre_base::cases;
 use ochre_disk::testing::{Image, TestDisk};
 use ochre_testkit::Client;
 
@@ -121,7 +122,9 @@ impl Trial {
         self.life = None;
         let mut cuts = Cuts::new(self);
         // Later moments demand more, so a disk that recurs need not be tried again.
-        for (index, moment) in self.disk.moments().iter().enumerate().skip(first - 1).rev() {
+        let moments = self.disk.moments();
+        let latest_first = moments.iter().enumerate().skip(first - 1).rev();
+        for (index, moment) in latest_first.step_by(cases::stride()) {
             cuts.allowed = self.allowed_after(index + 1);
             let when = format!("after operation {}, {:?}", index + 1, moment.call);
             for outcome in moment.image.power_cuts() {

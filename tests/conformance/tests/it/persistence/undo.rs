@@ -307,6 +307,7 @@ fn a_flush_ends_a_running_recovery() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_recovery_evicts_no_newer_key_and_works_with_renamed_commands() {
     let renamed = ["--rename-command", "RESTORE", "undump", "--maxmemory-policy", "allkeys-lru"];
     let server = Server::ochre(&[AOF, &renamed].concat());

@@ -6,16 +6,19 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Stdio;
 
+use ochre_testkit::oracle::Pair;
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::skip::skip;
+use ochre_testkit::tier::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
 use super::launch::{Process, dir, ochre, value_of};
-use crate::redis7_pair;
+use crate::compat_of;
 
 #[test]
-fn the_port_changes_while_the_server_runs() {
-    let mut pair = redis7_pair(&NO_PASSWORD);
+#[ignore = "needs a peer: cargo xtask ci peers"]
+fn an_address_that_cannot_be_used_is_refused_as_in_redis() {
+    // The requests name a port that differs in each run, so no transcript fits them.
+    let mut pair = Pair::start_as(&Program::Redis7, &NO_PASSWORD, compat_of(&Program::Redis7));
     let blocker = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let busy = blocker.local_addr().unwrap().port().to_string();
     pair.run(&["CONFIG", "SET", "port", &busy], &[]);
@@ -27,8 +30,14 @@ fn the_port_changes_while_the_server_runs() {
     pair.run(&["CONFIG", "GET", "bind"], &[]);
     pair.run(&["CONFIG", "SET", "bind", "127.0.0.1 -192.0.2.77"], &[]);
     pair.run(&["CONFIG", "GET", "bind"], &[]);
-    for (theirs, name) in [(false, "ours"), (true, "theirs")] {
-        let server = if theirs { pair.theirs() } else { pair.ours() };
+    pair.finish();
+}
+
+#[test]
+fn the_port_changes_while_the_server_runs() {
+    for program in Program::ochre_and(&[Program::Redis7]) {
+        let server = Server::start(&program, &NO_PASSWORD);
+        let name = server.name();
         let old = server.port();
         let new = free_port();
         let mut client = server.client();
@@ -42,10 +51,10 @@ fn the_port_changes_while_the_server_runs() {
         assert_eq!(client.shown(&format!("CONFIG SET port {old}")), "OK", "{name}");
         assert_eq!(Client::connect(old).shown("PING"), "PONG", "{name}");
     }
-    pair.finish();
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn addresses_change_while_the_server_runs() {
     let options = ["--io-threads", "2", "--bind", "127.0.0.1", "127.0.0.2"];
     let server = Server::ochre(&[&NO_PASSWORD[..], &options].concat());
@@ -134,7 +143,7 @@ fn protected_mode_refuses_other_hosts() {
     };
     // An explicit `bind` does not disable protected mode, as in Redis since 7.0.
     let options = [&NO_PASSWORD[..], &["--bind", "127.0.0.1", &host]].concat();
-    for program in [Program::Ochre, Program::Redis7] {
+    for program in Program::ochre_and(&[Program::Redis7]) {
         let server = Server::start(&program, &options);
         assert_eq!(first_bytes(server.port()), "-DENIED", "{}", server.name());
         let mut client = server.client();
@@ -166,6 +175,7 @@ fn kernel_timer(client: &mut Client) -> Option<(String, u64)> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn keepalive_probes_are_on_unless_switched_off() {
     let server = Server::ochre(&[]);
     let timer_is = |seconds: Option<u64>| {

@@ -167,6 +167,7 @@ fn config_get_knows_every_directive_of_redis_7() {
         .filter(|name| !known.contains(name) && !LATER.iter().any(|l| name.starts_with(l)))
         .collect();
     assert!(missing.is_empty(), "CONFIG GET * lacks {missing:?}");
+    pair.finish();
 }
 
 /// Sizes, durations and enumerations accept and refuse what Redis 7.0 accepts and refuses.
@@ -351,8 +352,9 @@ fn oom_score(server: &Server) -> i64 {
 
 /// The OOM score is updated before the reply to a role or configuration change.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_oom_score_follows_directives_and_role() {
-    if !ochre_testkit::skip::has_from_linux("the OOM score") {
+    if !ochre_testkit::tier::has_from_linux("the OOM score") {
         return;
     }
 

@@ -110,10 +110,8 @@ fn each_command_on_data_has_a_line_that_agrees_with_its_documentation() {
 }
 
 #[test]
+#[ignore = "measures time: cargo xtask ci peers"]
 fn no_call_grows_faster_than_its_line_says() {
-    if !ochre_testkit::skip::may_use("measuring time", true) {
-        return;
-    }
     let servers = SIZES.map(|_| debug_server(&["--busy-reply-threshold", "0"]));
     let mut clients = servers.each_ref().map(|server| server.client());
     for (client, size) in clients.iter_mut().zip(SIZES) {

@@ -145,10 +145,9 @@ fn sizes(client: &mut Client) -> Vec<String> {
 
 #[test]
 fn info_keysizes_matches_redis_8() {
-    let ours = Server::ochre(&[]);
-    let theirs = Program::Redis8.is_available().then(|| Server::start(&Program::Redis8, &[]));
-    let mut clients = vec![ours.client()];
-    clients.extend(theirs.iter().map(Server::client));
+    let programs = Program::ochre_and(&[Program::Redis8]);
+    let servers = Vec::from_iter(programs.iter().map(|program| Server::start(program, &[])));
+    let mut clients = Vec::from_iter(servers.iter().map(Server::client));
     let long = "y".repeat(70_000);
     for client in &mut clients {
         assert_eq!(sizes(client), ["# Keysizes"]);

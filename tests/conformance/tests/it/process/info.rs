@@ -62,10 +62,11 @@ fn info_has_the_sections_and_fields_of_redis_7() {
         }
     }
 
-    if !ochre_testkit::skip::has_from_linux("the CPU time of a thread") {
+    if !ochre_testkit::tier::has_from_linux("the CPU time of a thread") {
         missing.retain(|field| !field.ends_with("_main_thread"));
     }
     assert!(missing.is_empty(), "INFO lacks {missing:#?}");
+    pair.finish();
 }
 
 #[test]
@@ -242,7 +243,7 @@ fn a_snapshot_shows_its_progress() {
 
 #[test]
 fn the_time_of_the_main_thread_is_that_of_one_event_loop() {
-    if !ochre_testkit::skip::has_from_linux("the CPU time of a thread") {
+    if !ochre_testkit::tier::has_from_linux("the CPU time of a thread") {
         return;
     }
 

@@ -64,11 +64,6 @@ pub(super) fn await_client(port: u16) -> Client {
     })
 }
 
-pub(super) fn signal(pid: u32, name: &str) {
-    let done = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status().unwrap();
-    assert!(done.success(), "kill -{name} {pid}");
-}
-
 pub(super) fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use ochre_testkit::Server;
+use ochre_testkit::child::signal;
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::skip::skip;
+use ochre_testkit::tier::skip;
 
-use super::launch::{dir, ochre, signal, text};
+use super::launch::{dir, ochre, text};
 use crate::support::debug_server;
 
 /// Tools that start a server search its log for the process id.
@@ -37,7 +38,7 @@ fn the_log_has_the_lines_that_tools_wait_for() {
     let words: Vec<&str> = first.split(' ').collect();
     assert_eq!(words[0], format!("{}:M", server.pid()));
     assert_eq!((words[1].len(), words[2].len(), words[3].len(), words[5]), (2, 3, 4, "*"));
-    signal(server.pid(), "TERM");
+    signal(server.pid(), "-TERM");
     assert_eq!(server.await_exit(), Some(0));
     let log = server.log();
     for line in [

@@ -56,6 +56,7 @@ fn lacks_memory(reply: &Value) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_transaction_drains_a_large_list_and_its_reply_costs_its_size_once() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -70,6 +71,7 @@ fn a_transaction_drains_a_large_list_and_its_reply_costs_its_size_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn dump_returns_a_large_list() {
     let server = container(&["--rdbcompression", "no"]);
     let client = &mut server.client();
@@ -80,6 +82,7 @@ fn dump_returns_a_large_list() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_script_returns_a_large_list() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -94,6 +97,7 @@ fn a_script_returns_a_large_list() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_refusal_before_the_first_write_runs_nothing_and_one_after_it_closes_the_connection() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -116,6 +120,7 @@ fn a_refusal_before_the_first_write_runs_nothing_and_one_after_it_closes_the_con
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn no_write_follows_a_refusal_that_it_may_rely_on() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -136,6 +141,7 @@ fn no_write_follows_a_refusal_that_it_may_rely_on() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_preempted_function_leaves_no_trace_in_its_library() {
     let server = container(&["--io-threads", "4", "--busy-reply-threshold", "0"]);
     fill_list(&mut server.client(), 12_000);
@@ -155,6 +161,7 @@ fn a_preempted_function_leaves_no_trace_in_its_library() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_reply_for_a_blocked_client_costs_its_size_once() {
     let server = container(&[]);
     let [client, waiter] = &mut [server.client(), server.client()];
@@ -170,6 +177,7 @@ fn the_reply_for_a_blocked_client_costs_its_size_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_script_encodes_a_large_list() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -183,6 +191,7 @@ fn a_script_encodes_a_large_list() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_limit_of_a_command_ends_with_its_first_write() {
     let server = container(&["--command-memory-limit", "1mb"]);
     let client = &mut server.client();
@@ -196,6 +205,7 @@ fn the_limit_of_a_command_ends_with_its_first_write() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_large_script_reaches_the_aof_and_a_replica() {
     const OPTIONS: &[&str] =
         &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0", "--save", ""];
@@ -223,6 +233,7 @@ fn a_large_script_reaches_the_aof_and_a_replica() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn scripts_that_fit_one_at_a_time_all_succeed_at_once() {
     let server = container(&["--io-threads", "4", "--busy-reply-threshold", "0"]);
     fill_list(&mut server.client(), 7000);
@@ -246,6 +257,7 @@ fn scripts_that_fit_one_at_a_time_all_succeed_at_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn no_command_can_exhaust_the_process() {
     let server = container(&[]);
     let client = &mut server.client();
@@ -291,6 +303,7 @@ fn queue_indexes(client: &mut Client) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn building_an_index_obeys_maxmemory() {
     for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
         let server = server_with_vectors(policy);
@@ -316,6 +329,7 @@ fn building_an_index_obeys_maxmemory() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn building_an_index_stays_paused_while_a_slow_command_holds_all_shards() {
     let server = server_with_vectors("volatile-lru");
     let client = &mut server.client();
@@ -330,6 +344,7 @@ fn building_an_index_stays_paused_while_a_slow_command_holds_all_shards() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn building_an_index_pauses_while_eviction_is_suspended() {
     let server = server_with_vectors("allkeys-lru");
     let client = &mut server.client();

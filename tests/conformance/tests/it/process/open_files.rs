@@ -1,15 +1,16 @@
 //! The limit of open files: `maxclients` above it, and running out of descriptors.
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Client, Program, Server, Value};
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn more_clients_than_open_files_are_refused() {
     let limit = ["prlimit", "--nofile=1024:1024"];
     let options = ["--maxclients", "5000"];
     let ours = Server::start_behind(&limit, &Program::Ochre, &options);
-    let theirs = Server::start_behind(&limit, &Program::Redis7, &options);
-    for line in [
+    let lines = [
         "CONFIG GET maxclients",
         "CONFIG SET maxclients 2000",
         "CONFIG SET timeout 3 maxclients 2000",
@@ -17,9 +18,10 @@ fn more_clients_than_open_files_are_refused() {
         "CONFIG GET maxclients",
         "CONFIG SET maxclients 100",
         "CONFIG GET maxclients",
-    ] {
-        assert_eq!(ours.client().shown(line), theirs.client().shown(line), "{line}");
-    }
+    ];
+    let replies = |server: &Server| Vec::from(lines.map(|line| server.client().shown(line)));
+    let theirs = || replies(&Server::start_behind(&limit, &Program::Redis7, &options));
+    assert_eq!(replies(&ours), recorded(&lines.join("\n"), theirs));
     assert!(ours.log().contains("maxclients has been reduced to 992"));
     // The soft limit is raised if the hard limit allows it.
     let server = Server::start_behind(
@@ -36,6 +38,7 @@ fn more_clients_than_open_files_are_refused() {
 
 /// Without free file descriptors, connections wait and are accepted later.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn running_out_of_files_is_survived() {
     let server = Server::start_behind(
         &["prlimit", "--nofile=64:64"],
@@ -57,6 +60,7 @@ fn running_out_of_files_is_survived() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn memory_that_cannot_be_measured_is_left_out() {
     let server = Server::ochre(&["--save", ""]);
     let mut client = server.client();

@@ -9,10 +9,12 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use ochre_testkit::child::signal;
 use ochre_testkit::raw::{TIMEOUT, wait_until};
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Client, Program, Server, free_port};
 
-use super::launch::{Process, await_client, dir, ochre, signal, text, value_of};
+use super::launch::{Process, await_client, dir, ochre, text, value_of};
 
 #[test]
 fn file_standard_input_and_options_override_one_another() {
@@ -44,7 +46,6 @@ fn file_standard_input_and_options_override_one_another() {
 #[test]
 fn configuration_errors_match_redis() {
     let dir = dir();
-    let theirs = Program::Redis7.find().expect("redis-server is installed");
     for args in [
         &["--foo", "1"][..],
         &["--maxmemory", "lots"],
@@ -54,7 +55,6 @@ fn configuration_errors_match_redis() {
         &["--logfile", "/no/such/directory/log"],
     ] {
         let ours = text(&ochre(&dir, args).output().unwrap());
-        let run = Command::new(&theirs).args(args).current_dir(&dir).output().unwrap();
         // Redis starts with a line number in a synthesized file; the rest must match.
         let rest = |all: &str| -> Vec<String> {
             let lines = all.lines().skip_while(|line| !line.contains("FATAL CONFIG FILE ERROR"));
@@ -62,7 +62,12 @@ fn configuration_errors_match_redis() {
             lines.map(str::to_owned).collect()
         };
         assert!(ours.contains("\n*** FATAL CONFIG FILE ERROR (Ochre "), "{args:?}: {ours}");
-        assert_eq!(rest(&ours), rest(&text(&run)), "{args:?}");
+        let theirs = recorded(&args.join(" "), || {
+            let mut redis =
+                Command::new(Program::Redis7.find().expect("redis-server is installed"));
+            rest(&text(&redis.args(args).current_dir(&dir).output().unwrap()))
+        });
+        assert_eq!(rest(&ours), theirs, "{args:?}");
         assert_eq!(ochre(&dir, args).status().unwrap().code(), Some(1));
     }
     drop(fs::remove_dir_all(dir));
@@ -101,6 +106,7 @@ fn a_failed_start_gives_its_reason_and_exit_code_1() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_daemon_writes_its_pid_file() {
     let dir = dir();
     let port = free_port();
@@ -179,7 +185,7 @@ fn systemd_is_notified_of_start_and_stop() {
     let mut client = Client::connect(port);
     assert_eq!(client.info("server", "process_supervised"), "systemd");
     assert_eq!(client.info("server", "process_id"), process.child.id().to_string());
-    signal(process.child.id(), "TERM");
+    signal(process.child.id(), "-TERM");
     // The last snapshot may take long.
     assert!(received().contains("EXTEND_TIMEOUT_USEC="));
     assert_eq!(received(), "STOPPING=1\n");
@@ -188,8 +194,9 @@ fn systemd_is_notified_of_start_and_stop() {
 
 /// `ps` shows the address in place of the arguments, as in Redis 7.0.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_process_title_shows_the_address() {
-    for program in [Program::Ochre, Program::Redis7] {
+    for program in Program::ochre_and(&[Program::Redis7]) {
         let server = Server::start(&program, &["--set-proc-title", "yes"]);
         let shown = fs::read_to_string(format!("/proc/{}/cmdline", server.pid())).unwrap();
         let path = program.find().unwrap();

@@ -3,9 +3,8 @@
 use std::fs;
 
 use ochre_testkit::Server;
+use ochre_testkit::child::signal;
 use ochre_testkit::raw::wait_until;
-
-use super::launch::signal;
 
 #[test]
 fn pending_replies_are_sent_before_the_exit() {
@@ -35,11 +34,11 @@ fn a_second_interrupt_ends_the_process_at_once() {
         probe.timeout(std::time::Duration::from_millis(100));
         probe.try_cmd(&["PING"]).is_err()
     });
-    signal(server.pid(), "HUP");
-    signal(server.pid(), "INT");
+    signal(server.pid(), "-HUP");
+    signal(server.pid(), "-INT");
     wait_until("it is noted", || server.log().contains("Received SIGINT"));
     assert!(server.is_alive());
-    signal(server.pid(), "INT");
+    signal(server.pid(), "-INT");
     assert_eq!(server.await_exit(), Some(1));
     assert!(server.log().contains("You insist... exiting now."));
 }
@@ -49,12 +48,12 @@ fn a_signal_that_asks_for_a_snapshot_does_not_lose_data() {
     let mut server = Server::ochre(&["--shutdown-on-sigterm", "save"]);
     // A directory in the file's place: the snapshot fails.
     fs::create_dir(server.dir().join("dump.rdb")).unwrap();
-    signal(server.pid(), "TERM");
+    signal(server.pid(), "-TERM");
     wait_until("it is noted", || server.log().contains("can't exit"));
     let mut client = server.client();
     assert_eq!(client.shown("PING"), "PONG");
     client.line("CONFIG SET shutdown-on-sigterm nosave");
-    signal(server.pid(), "TERM");
+    signal(server.pid(), "-TERM");
     assert_eq!(server.await_exit(), Some(0));
 }
 
@@ -68,7 +67,7 @@ fn only_a_second_interrupt_gives_up_the_final_save() {
         client.send(&["SHUTDOWN"]);
         let unfinished = server.dir().join(format!("temp-{}.rdb", server.pid()));
         wait_until("it saves", || unfinished.exists());
-        let interrupt = || signal(server.pid(), "INT");
+        let interrupt = || signal(server.pid(), "-INT");
         interrupt();
         wait_until("it is handled", || server.log().contains("Received SIGINT"));
         match interrupts {

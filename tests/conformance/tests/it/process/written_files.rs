@@ -81,6 +81,7 @@ fn directives(client: &mut Client) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_rewritten_configuration_loads_with_the_same_values() {
     let mut generator = Generator::new();
 
@@ -168,6 +169,7 @@ fn users_of_an_included_file_and_of_an_option_survive_a_rewrite() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_file_that_is_too_large_to_load_is_not_written() {
     let dir = dir_with("");
     let server = start(&dir, &[]);

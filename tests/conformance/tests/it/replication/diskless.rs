@@ -70,6 +70,7 @@ fn line(link: &mut Client) -> String {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_and_valkey_load_a_diskless_snapshot() {
     let primary = primary("0", &["--compat", "redis-7.0"]);
     let mut client = primary.client();
@@ -84,9 +85,6 @@ fn redis_and_valkey_load_a_diskless_snapshot() {
         (Program::Ochre, &[]),
     ];
     for (program, options) in programs {
-        if !program.is_available() {
-            continue;
-        }
         let server = replica(&program, options);
         let mut theirs = server.client();
         let before = stat(&mut client, "sync_full");
@@ -205,6 +203,7 @@ fn replicas_that_come_together_share_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_replica_that_connects_during_a_transfer_waits_for_the_next() {
     simulate!();
     let primary = primary("0", &["--repl-timeout", "30"]);
@@ -235,6 +234,7 @@ fn a_replica_that_connects_during_a_transfer_waits_for_the_next() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_stalled_replica_is_dropped_and_the_others_get_the_snapshot() {
     simulate!();
     let primary =
@@ -335,12 +335,14 @@ fn swap(is_same: bool, fails: bool) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_old_data_is_served_until_the_new_is_there() {
     simulate!();
     swap(true, false);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_of_another_history_is_kept_but_not_served() {
     simulate!();
     swap(false, false);

@@ -81,6 +81,7 @@ fn is_tidy(servers: [&Server; 2], before: [u64; 2]) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn every_disconnection_needs_only_a_partial_synchronisation() {
     let seed = seed();
     let _print = PrintSeed(seed);
@@ -127,6 +128,7 @@ fn every_disconnection_needs_only_a_partial_synchronisation() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn snapshots_that_are_cut_short_leave_nothing_behind() {
     let seed = seed();
     let _print = PrintSeed(seed);

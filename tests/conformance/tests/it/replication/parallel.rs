@@ -228,6 +228,7 @@ fn check_readers(stream: &[u8], options: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn readers_snapshots_and_a_chained_replica_see_prefixes() {
     let seed = PrintSeed(seed());
     let stream = generated_stream(seed.0);
@@ -236,6 +237,7 @@ fn readers_snapshots_and_a_chained_replica_see_prefixes() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_stream_of_redis_is_applied_in_parallel() {
     let stream = record(&Program::Redis7, |client| turn_ring(client, 0..12_000));
     assert_readers_see_prefixes(&stream, &USUAL_WINDOWS);
@@ -264,6 +266,7 @@ fn enter_slow_window(replica: &mut Replica<'_>) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_promotion_a_shutdown_and_a_crash_during_a_window_leave_a_prefix() {
     let seed = PrintSeed(seed());
     let stream = [generated_stream(seed.0), slow_stream()].concat();
@@ -297,6 +300,7 @@ fn a_promotion_a_shutdown_and_a_crash_during_a_window_leave_a_prefix() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn pushes_keep_the_order_of_the_stream() {
     let stream = record(&Program::Ochre, |client| turn_ring(client, 0..5000));
 
@@ -321,6 +325,7 @@ fn pushes_keep_the_order_of_the_stream() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_client_that_subscribes_during_a_window_misses_no_later_message() {
     let stream = record(&Program::Ochre, |client| turn_ring(client, 0..20_000));
     let mut replica = Replica::start(&stream, &USUAL_WINDOWS);

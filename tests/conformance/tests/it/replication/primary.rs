@@ -78,7 +78,7 @@ fn follows(io_threads: &str) {
     write(&mut client, 0, 200);
     let port = primary.port().to_string();
     let replica = Server::start(
-        &Program::Redis7,
+        &Program::redis7_or_ochre(),
         &["--enable-debug-command", "yes", "--repl-diskless-load", "disabled"],
     );
     let mut follower = replica.client();
@@ -105,11 +105,11 @@ fn follows(io_threads: &str) {
 }
 
 #[test]
-fn redis_replicates_from_a_primary_with_one_loop() {
+fn another_server_replicates_from_a_primary_with_one_loop() {
     follows("1");
 }
 
 #[test]
-fn redis_replicates_from_a_primary_with_two_loops() {
+fn another_server_replicates_from_a_primary_with_two_loops() {
     follows("2");
 }

@@ -171,14 +171,26 @@ fn rows(client: &mut Client, are_global: bool) -> Vec<Row> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn every_write_on_keys_replays_exactly() {
+    replay_writes_on_keys(CASES_PER_ROUND, None);
+}
+
+/// The cases come in random order, and four rounds take each way through a round.
+#[test]
+fn a_sample_of_the_writes_on_keys_replays_exactly() {
+    replay_writes_on_keys(CASES_PER_ROUND / 6, Some(4));
+}
+
+/// Runs the generator's cases, or only so many rounds of them.
+fn replay_writes_on_keys(cases_per_round: usize, rounds: Option<usize>) {
     let seed = PrintSeed(seed());
     let mut all = Deployment::start();
     let rows = rows(&mut all.client, false);
     let mut generator = Generator::new(&rows, seed.0);
 
     let mut round = 0;
-    while generator.prepare(CASES_PER_ROUND, &mut all.client) {
+    while generator.prepare(cases_per_round, &mut all.client) {
         time::sleep(SHORT_TTL);
         let preamble = if round % 2 == 0 { "no" } else { "yes" };
         if round % 3 == 1 {
@@ -202,6 +214,9 @@ fn every_write_on_keys_replays_exactly() {
 
         all.run("FLUSHALL");
         round += 1;
+        if Some(round) == rounds {
+            return;
+        }
     }
     assert_covered(&generator);
 }

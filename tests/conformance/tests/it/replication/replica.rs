@@ -129,9 +129,6 @@ pub(crate) fn refusal(reply: &Value) -> String {
 
 /// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]) {
-    if !program.is_available() {
-        return;
-    }
     let seed = seed();
     let _print = PrintSeed(seed);
     let primary = debug(program, primary_options);
@@ -177,16 +174,19 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_replicates_from_redis_7_with_a_streamed_snapshot() {
     follows(&Program::Redis7, &[], &[]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_replicates_from_redis_7_with_a_snapshot_file() {
     follows(&Program::Redis7, &["--repl-diskless-sync", "no"], &["--io-threads", "1"]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_replicates_from_redis_7_with_diskless_load() {
     let file = ["--repl-diskless-sync", "no"];
     follows(&Program::Redis7, &[], &["--repl-diskless-load", "flush-before-load"]);
@@ -194,11 +194,13 @@ fn ochre_replicates_from_redis_7_with_diskless_load() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_replicates_from_valkey_9() {
     follows(&Program::Valkey9, &[], &[]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_replicates_from_redis_8() {
     follows(&Program::Redis8, &[], &[]);
 }
@@ -211,6 +213,7 @@ fn ochre_replicates_from_ochre() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_relays_the_stream_between_two_redis_servers() {
     let seed = seed();
     let _print = PrintSeed(seed);
@@ -247,6 +250,7 @@ fn ochre_relays_the_stream_between_two_redis_servers() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_relays_the_stream_between_two_ochre_servers() {
     let seed = seed();
     let _print = PrintSeed(seed);
@@ -330,7 +334,7 @@ fn the_append_only_file_of_a_replica_has_its_data() {
     let seed = seed();
     let _print = PrintSeed(seed);
     let dir = TempDir::new("replica-aof");
-    let primary = debug(&Program::Redis7, &[]);
+    let primary = debug(&Program::redis7_or_ochre(), &[]);
     let mut a = primary.client();
     write(&mut a, seed, 200);
     let mut replica = in_dir(&dir, &["--appendonly", "yes", "--appendfsync", "always"]);
@@ -358,7 +362,7 @@ fn the_append_only_file_of_a_replica_has_its_data() {
 
 #[test]
 fn a_replica_refuses_writes() {
-    let primary = debug(&Program::Redis7, &[]);
+    let primary = debug(&Program::redis7_or_ochre(), &[]);
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
@@ -383,7 +387,7 @@ fn a_replica_refuses_writes() {
 
 #[test]
 fn stale_data_is_served_only_if_configured() {
-    let mut primary = debug(&Program::Redis7, &[]);
+    let mut primary = debug(&Program::redis7_or_ochre(), &[]);
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
@@ -408,7 +412,7 @@ fn stale_data_is_served_only_if_configured() {
 /// A replica hides expired keys but keeps them until the primary deletes them.
 #[test]
 fn only_the_primary_deletes_expired_keys() {
-    let primary = debug(&Program::Redis7, &[]);
+    let primary = debug(&Program::redis7_or_ochre(), &[]);
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
@@ -445,7 +449,7 @@ fn only_the_primary_deletes_expired_keys() {
 #[test]
 fn wait_counts_replicas() {
     let primary = ochre(&["--appendonly", "yes"]);
-    let first = debug(&Program::Redis7, &["--repl-diskless-load", "disabled"]);
+    let first = debug(&Program::redis7_or_ochre(), &["--repl-diskless-load", "disabled"]);
     let second = ochre(&[]);
     let mut a = primary.client();
     let mut b = first.client();
@@ -490,6 +494,7 @@ fn wait_counts_replicas() {
 
 /// The names of INFO's fields are those of the peer, as a primary and as a replica.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn info_and_role_match_redis() {
     let primary = ochre(&["--compat", "redis-7.0"]);
     let old = debug(&Program::Redis7, &[]);
@@ -530,7 +535,7 @@ fn info_and_role_match_redis() {
 #[test]
 fn a_replica_authenticates_to_its_primary() {
     for user in [None, Some("link")] {
-        let primary = debug(&Program::Redis7, &NO_PASSWORD);
+        let primary = debug(&Program::redis7_or_ochre(), &NO_PASSWORD);
         let mut a = primary.client();
         a.cmd(&["CONFIG", "SET", "requirepass", "secret"]);
         if let Some(user) = user {
@@ -555,7 +560,7 @@ fn a_replica_authenticates_to_its_primary() {
 
 #[test]
 fn messages_reach_subscribers_of_replicas() {
-    for program in [Program::Redis7, Program::Ochre] {
+    for program in Program::ochre_and(&[Program::Redis7]) {
         let primary = debug(&program, &[]);
         let replica = ochre(&[]);
         let mut a = primary.client();
@@ -572,6 +577,7 @@ fn messages_reach_subscribers_of_replicas() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_replica_connects_from_the_configured_source_address() {
     let primary = debug_server(&["--protected-mode", "no"]);
     let port = primary.port().to_string();

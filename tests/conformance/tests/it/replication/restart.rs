@@ -168,6 +168,7 @@ fn a_diverged_replica_gives_no_replica_a_snapshot() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn replication_from_a_restarted_redis_resumes_at_once() {
     for (append_only, keys) in [("yes", 2), ("no", 1)] {
         let mut primary = Primary::start(Program::Redis7, &["--appendonly", append_only]);
@@ -403,9 +404,10 @@ fn a_replica_that_has_missed_two_restarts_is_known_to_be_behind() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_empty() {
     let ochre = &Program::Ochre;
-    let redis = &Program::Redis7;
+    let redis = &Program::redis7_or_ochre();
     for programs in [&[ochre, ochre][..], &[ochre, ochre, ochre, redis]] {
         let primaries = programs.len() - 1;
         let last = programs.len() - 1;

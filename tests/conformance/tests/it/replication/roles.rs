@@ -5,7 +5,7 @@ use std::time::Duration;
 use ochre_conformance::commands::Commands;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::{Instant, sleep};
-use ochre_testkit::{Client, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, Value, tier};
 
 use crate::replication::replica::{
     WRITES, await_link, debug, follow, ochre, refusal, same, stat, write,
@@ -22,7 +22,7 @@ fn promotion_needs_no_snapshot() {
     let old = ochre(&["--compat", "redis-7.0", "--repl-ping-replica-period", "3600"]);
     let heir = ochre(&["--compat", "redis-7.0"]);
     let sibling = ochre(&[]);
-    let redis = debug(&Program::Redis7, &[]);
+    let redis = debug(&Program::redis7_or_ochre(), &[]);
     let mut a = old.client();
     let mut b = heir.client();
     let mut c = sibling.client();
@@ -54,11 +54,10 @@ fn promotion_needs_no_snapshot() {
 /// FAILOVER between all server types. Writes paused during it are refused afterwards.
 #[test]
 fn failover_swaps_primary_and_replica() {
-    let kinds = [
-        (Program::Ochre, Program::Ochre),
-        (Program::Redis7, Program::Ochre),
-        (Program::Ochre, Program::Redis7),
-    ];
+    let mut kinds = vec![(Program::Ochre, Program::Ochre)];
+    if tier::is_second() {
+        kinds.extend([(Program::Redis7, Program::Ochre), (Program::Ochre, Program::Redis7)]);
+    }
     for (old, new) in kinds {
         let options = |program: &Program| match program {
             Program::Ochre => vec!["--compat", "redis-7.0"],
@@ -317,6 +316,7 @@ fn a_blocked_client_that_follows_redirects_gets_one_at_a_demotion() {
 
 /// A replica leaves expiry to its primary, so it must not wait for that work to be done.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_primary_that_is_demoted_while_keys_expire_goes_idle() {
     let server = ochre(&[]);
     let mut client = server.client();

@@ -88,6 +88,7 @@ fn follows(primary: &TlsServer, replica: &TlsServer) {
 
 /// Ochre replicates from Ochre with both TLS versions, using file-based and diskless transfers.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn ochre_replicates_from_ochre_over_tls() {
     let setup = Setup::new("links");
     for (protocol, at_once, load) in [
@@ -104,9 +105,6 @@ fn ochre_replicates_from_ochre_over_tls() {
 
 /// With a real server at the other end, as primary and as replica.
 fn both_ways(program: &Program, compat: &str) {
-    if !program.is_available() {
-        return;
-    }
     let setup = Setup::new(&format!("links-{}", program.name()));
     for at_once in ["yes", "no"] {
         let options = ["--repl-diskless-sync", at_once];
@@ -117,16 +115,19 @@ fn both_ways(program: &Program, compat: &str) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn tls_replication_works_with_redis7() {
     both_ways(&Program::Redis7, "redis-7.0");
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn tls_replication_works_with_valkey9() {
     both_ways(&Program::Valkey9, "valkey-9");
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn tls_replication_works_with_redis8() {
     both_ways(&Program::Redis8, "redis-8");
 }
@@ -164,6 +165,7 @@ fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
 
 /// The link breaks anywhere: in the handshake, in the snapshot, in the stream, in the middle of records.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_link_that_is_cut_anywhere_recovers() {
     let seed = seed();
     let _print = PrintSeed(seed);
@@ -342,7 +344,7 @@ fn migrate_uses_tls_if_tls_cluster_is_on() {
         client.cmd(&["SET", "k", &"v".repeat(200_000)]);
         client.cmd(&["RPUSH", "l", "a", "b"]);
     };
-    for target in [ours(&setup, &options), linked(&setup, &Program::Redis7, &options)] {
+    for target in [ours(&setup, &options), linked(&setup, &Program::redis7_or_ochre(), &options)] {
         let mut to = target.plain.client();
         fill(&mut from);
         assert_eq!(migrate(&mut from, target.port), "OK");
@@ -386,9 +388,6 @@ fn replication(server: &TlsServer, name: &str) -> String {
 
 /// The primary dies; the sentinels find each other and a new one, all by TLS ports.
 fn fail_over(kinds: [Kind; 3]) {
-    if !kinds.iter().all(|kind| kind.is_available()) {
-        return;
-    }
     let setup = Setup::new(&format!("watched-{}", free_port()));
     let options = [&NO_PASSWORD[..], &["--io-threads", "1"]].concat();
     let mut servers: Vec<TlsServer> = (0..3).map(|_| ours(&setup, &options)).collect();
@@ -435,6 +434,7 @@ fn our_sentinels_work_over_tls() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn mixed_sentinels_work_over_tls() {
     fail_over([Kind::Ochre, Kind::Redis7, Kind::Ochre]);
 }
@@ -453,6 +453,7 @@ impl Drop for Ends {
 /// A TLS-only sentinel logs an untrusted peer once, times out handshakes, and reloads changed
 /// files.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_tls_sentinel_times_out_handshakes_and_reloads_certificates() {
     let setup = Setup::new("only");
     let strange = Setup::new("only-strange");

@@ -63,6 +63,7 @@ fn script_kill_stops_a_loop_inside_pcall() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn thousands_of_scripts_do_not_exhaust_the_interpreter() {
     let server = Server::ochre(&[]);
     let mut client = server.client();

@@ -120,10 +120,9 @@ fn generated_calls_match_redis() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn many_generated_calls_match_redis() {
-    if REDIS.is_available() {
-        compare(Pair::start(&REDIS, &[]), 1000);
-    }
+    compare(Pair::start(&REDIS, &[]), 1000);
 }
 
 #[test]

@@ -110,6 +110,7 @@ fn memory_and_instruction_limits_are_enforced() {
 
 /// The allocator would refuse these scripts, which would end the process.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_script_gets_an_error_before_the_address_space_ends() {
     let limited = ["prlimit", "--as=2000000000"];
     let server = ochre_testkit::Server::start_behind(&limited, &ochre_testkit::Program::Ochre, &[]);

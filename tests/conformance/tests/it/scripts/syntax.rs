@@ -55,10 +55,9 @@ fn changed_programs_get_the_syntax_errors_of_redis() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn many_changed_programs_get_the_syntax_errors_of_redis() {
-    if REDIS.is_available() {
-        compare_changed_programs(Pair::start(&REDIS, &[]), 30_000);
-    }
+    compare_changed_programs(Pair::start(&REDIS, &[]), 30_000);
 }
 
 #[test]

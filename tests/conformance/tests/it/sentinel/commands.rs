@@ -96,6 +96,7 @@ fn pair() -> Monitored {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn replies_match_redis_sentinel() {
     let Monitored { server, ours, theirs } = pair();
     // They find one another; each then has the other one as its sentinel.
@@ -125,6 +126,7 @@ fn names(value: &Value) -> Vec<String> {
 
 /// The fields and their order match redis-sentinel's.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn fields_match_redis_sentinel() {
     let Monitored { server, ours, theirs } = pair();
     let replica = Server::start(&Program::Redis7, &[]);
@@ -151,6 +153,7 @@ fn fields_match_redis_sentinel() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn every_sentinel_command_of_redis_and_valkey_exists() {
     let commands = |kind: Kind| -> BTreeSet<String> {
         let reply = watch(kind, 1, 1).client().line("COMMAND LIST");
@@ -158,9 +161,7 @@ fn every_sentinel_command_of_redis_and_valkey_exists() {
     };
     let ours = commands(Kind::Ochre);
     for kind in [Kind::Redis7, Kind::Redis8, Kind::Valkey9] {
-        if kind.is_available() {
-            assert_eq!(Vec::from_iter(commands(kind).difference(&ours)), [""; 0], "{kind:?}");
-        }
+        assert_eq!(Vec::from_iter(commands(kind).difference(&ours)), [""; 0], "{kind:?}");
     }
     assert!(!ours.contains("\"get\"") && ours.contains("\"ping\""));
 }

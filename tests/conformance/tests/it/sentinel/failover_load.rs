@@ -242,16 +242,12 @@ fn check_end(servers: &[Server], watchers: &[Watcher], old: u16, confirmed: &[St
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn no_acknowledged_write_is_lost_when_the_primary_dies() {
     let mut outages: Vec<Duration> = (0..rounds()).map(|_| killed()).collect();
     outages.sort();
     println!("without writes, down-after {DOWN_AFTER:?}: {outages:?}");
     assert!(outages.iter().all(|outage| *outage < OUTAGE_MAX), "{outages:?}");
-}
-
-fn signal(server: &Server, name: &str) {
-    let pid = server.pid().to_string();
-    assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
 }
 
 /// The accepted writes, with their times, and the first refusal of a client that stays on the old
@@ -298,7 +294,7 @@ fn split() {
         let mut reader = servers[1].client();
         wait_until("replicas get writes", || reader.integer("DBSIZE") > 500);
         stopped_at = Instant::now();
-        signal(&servers[0], "-STOP");
+        servers[0].signal("-STOP");
         let body = || {
             eventually("another is named", || {
                 watchers.iter().all(|watcher| watcher.primary_port() != old)
@@ -312,7 +308,7 @@ fn split() {
         };
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body));
         resumed_at = Instant::now();
-        signal(&servers[0], "-CONT");
+        servers[0].signal("-CONT");
         outcome.unwrap_or_else(|why| std::panic::resume_unwind(why));
         clients.into_iter().map(|client| client.join().unwrap()).collect()
     });
@@ -338,6 +334,7 @@ fn split() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn the_loss_in_a_split_brain_is_bounded() {
     for _ in 0..rounds() {
         split();

@@ -96,9 +96,6 @@ fn fail_over(servers: &mut [Server], watchers: &[Watcher]) -> usize {
 }
 
 fn check(program: &Program, kinds: &[Kind]) {
-    if !program.is_available() || !kinds.iter().all(|kind| kind.is_available()) {
-        return;
-    }
     let mut servers = three(program);
     let watchers: Vec<Watcher> =
         kinds.iter().map(|kind| watch(*kind, servers[0].port(), 2)).collect();
@@ -112,36 +109,43 @@ fn ochre_sentinels_fail_over_ochre() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_sentinels_fail_over_redis7() {
     check(&Program::Redis7, &[Kind::Ochre; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_sentinels_fail_over_valkey9() {
     check(&Program::Valkey9, &[Kind::Ochre; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn ochre_sentinels_fail_over_redis8() {
     check(&Program::Redis8, &[Kind::Ochre; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis7_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Redis7; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn valkey9_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Valkey9; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis8_sentinels_fail_over_ochre() {
     check(&Program::Ochre, &[Kind::Redis8; 3]);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn sentinels_of_different_kinds_agree() {
     check(&Program::Ochre, &[Kind::Ochre, Kind::Redis7, Kind::Valkey9]);
     check(&Program::Redis7, &[Kind::Ochre, Kind::Ochre, Kind::Redis8]);

@@ -91,8 +91,7 @@ fn ochre_sentinels_fail_over_with_the_documented_user() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis8_sentinels_fail_over_with_the_documented_user() {
-    if Kind::Redis8.is_available() {
-        fails_over_with_the_documented_user(Kind::Redis8);
-    }
+    fails_over_with_the_documented_user(Kind::Redis8);
 }

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use ochre_testkit::child::Child;
-use ochre_testkit::server::{in_path, peer_binary};
-use ochre_testkit::skip::may_use;
+use ochre_testkit::server::peer_binary;
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Value, free_port, login};
 
@@ -35,22 +34,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Whether a test can run this sentinel. If it cannot, the check is recorded as skipped.
-    pub(crate) fn is_available(self) -> bool {
-        match self {
-            Kind::Ochre | Kind::Redis7 => true,
-            Kind::Valkey9 => may_use("valkey-sentinel", self.find().is_some()),
-            Kind::Redis8 => may_use("redis88-server", self.find().is_some()),
-        }
-    }
-
-    /// The program's path, if installed. Debian's is required: its absence fails the test.
+    /// The program's path, if installed.
     fn find(self) -> Option<PathBuf> {
         match self {
             Kind::Ochre => Program::Ochre.find(),
-            Kind::Redis7 => {
-                Some(in_path("redis-sentinel").expect("apt-get install redis-sentinel"))
-            }
+            Kind::Redis7 => peer_binary("redis-sentinel"),
             Kind::Valkey9 => peer_binary("valkey-sentinel"),
             Kind::Redis8 => peer_binary("redis88-server"),
         }

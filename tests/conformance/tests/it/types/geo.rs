@@ -308,11 +308,9 @@ fn searches_in_polygons_match_valkey() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn searches_in_random_polygons_match_valkey() {
     let program = Program::Valkey9;
-    if !program.is_available() {
-        return;
-    }
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut rng = Rng::new(seed);

@@ -150,10 +150,7 @@ fn expired_fields_are_deleted_without_being_read() {
 
 #[test]
 fn an_expired_field_is_never_seen() {
-    if !Program::Valkey9.is_available() {
-        return;
-    }
-    let mut pair = Pair::start(&Program::Valkey9, &["--enable-debug-command", "yes"]);
+    let mut pair = Pair::recorded(&Program::Valkey9, &["--enable-debug-command", "yes"], &[]);
     for resp in [Resp::Two, Resp::Three] {
         pair.restart(resp, "expiry off");
         pair.script(

@@ -130,15 +130,13 @@ fn a_replica_gets_the_idempotency_state() {
 
 /// Servers without IDMP support can load the file.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn servers_without_idmp_can_load_the_file() {
     for (compat, program) in [
         ("redis-7.0", Program::Redis7),
         ("redis-8", Program::Redis8),
         ("valkey-9", Program::Valkey9),
     ] {
-        if !program.is_available() {
-            continue;
-        }
         let dir = TempDir::new("idmp-others");
         let server = dir.server(&["--compat", compat]);
         let mut client = server.client();

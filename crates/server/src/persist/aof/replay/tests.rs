@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_resp::push_command;
 
@@ -138,7 +139,8 @@ fn replayed(
 fn parallel_replay_gives_the_data_of_sequential_replay() {
     let engine = server();
     let mut digests = BTreeSet::new();
-    for seed in 0..24 {
+    let seeds = (0..24).step_by(cases::stride());
+    for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
         let keys = [3, 40, 2000][(seed % 3) as usize];
         let rare = [1, 8, 300, 2000][(seed % 4) as usize];
@@ -154,7 +156,7 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
         digests.insert(one.1);
     }
     // Check that the files produced data and exercised the threads.
-    assert!(digests.len() > 16, "{} ends", digests.len());
+    assert!(digests.len() > seeds.count() * 2 / 3, "{} ends", digests.len());
     assert!(engine.mailboxes().len() < 2 || engine.stats(1).total_commands > 1000);
 }
 
@@ -164,7 +166,7 @@ fn parallel_replay_of_a_torn_file_stops_at_the_same_offset() {
     run_line(engine, "CONFIG SET io-threads-shuffle yes");
     let mut rng = Rng::new(99);
     let bytes = file(&mut rng, 1500, 50, 6);
-    for _ in 0..60 {
+    for _ in 0..cases::count(60) {
         let end = rng.below(bytes.len() as u64) as usize;
         let one = replayed(engine, &bytes[..end], 1);
         assert_eq!(replayed(engine, &bytes[..end], 3), one, "cut at {end}");

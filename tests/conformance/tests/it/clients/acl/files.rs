@@ -3,15 +3,17 @@
 use std::path::PathBuf;
 
 use ochre_testkit::line::words;
+use ochre_testkit::transcript::recorded;
 use ochre_testkit::{Program, Server};
 
-use crate::peers::personality::{Side, families};
+use crate::peers::personality::{FAMILIES, Side};
 use crate::support::write_script;
 
 /// Ochre and each family start with the same ACL file and change it in the same way.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn the_acl_file_is_loaded_and_saved_as_in_redis_and_valkey() {
-    for (compat, program) in families() {
+    for (compat, program) in FAMILIES {
         let files = ["ours.acl", "theirs.acl"].map(|name| {
             std::env::temp_dir().join(format!("ochre-{}-{compat}-{name}", std::process::id()))
         });
@@ -95,9 +97,8 @@ fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, Pa
 fn users_of_the_configuration_file_are_loaded_and_rewritten() {
     const TEXT: &str = "# first\nuser default on nopass ~* &* +@all -flushdb\nmaxclients 50\n\
                         user b on >pw (~a +get)\n";
-    for (compat, program) in families() {
-        let starts = [(Program::Ochre, Some(compat)), (program, None)];
-        let [ours, theirs] = starts.map(|(program, compat)| {
+    for (compat, program) in FAMILIES {
+        let observe = |program, compat| {
             let (server, file) = with_file(&program, compat, TEXT);
             let mut client = server.client();
             let mut seen = vec![client.shown("FLUSHDB"), client.shown("ACL LIST")];
@@ -113,8 +114,9 @@ fn users_of_the_configuration_file_are_loaded_and_rewritten() {
             seen.push(again.client().shown("ACL LIST"));
             std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
             seen
-        });
-        assert_eq!(ours, theirs, "{compat}");
+        };
+        let theirs = recorded(TEXT, || observe(program, None));
+        assert_eq!(observe(Program::Ochre, Some(compat)), theirs, "{compat}");
     }
 }
 

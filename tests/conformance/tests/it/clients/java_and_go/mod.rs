@@ -15,7 +15,7 @@ mod unknown_outcomes;
 use std::path::Path;
 use std::process::Command;
 
-use ochre_conformance::libraries::{go_module, has_java_and_go, java, python_script, run};
+use ochre_conformance::libraries::{go_module, java, python_script, run};
 use ochre_testkit::{NO_PASSWORD, Program, Server};
 
 use crate::REDIS;
@@ -55,9 +55,6 @@ fn compare(ours: &Outcomes, theirs: &Outcomes) {
 
 /// Without security, the clients keep their default options. With it, they use RESP2 and RESP3.
 fn check(topology: Topology, is_secure: bool) {
-    if !has_java_and_go() {
-        return;
-    }
     let [ours, theirs] = [Program::Ochre, REDIS].map(|server| {
         work(both_languages("work"), Deployment::start(&server, topology, is_secure))
     });
@@ -69,40 +66,44 @@ fn check(topology: Topology, is_secure: bool) {
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn one_server_with_default_options() {
     check(Topology::Single, false);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn one_server_with_a_password_and_tls() {
     check(Topology::Single, true);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn sentinels_with_default_options() {
     check(Topology::Sentinel, false);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn sentinels_with_a_password_and_tls() {
     check(Topology::Sentinel, true);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn a_cluster_with_default_options() {
     check(Topology::Cluster, false);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn a_cluster_with_a_password_and_tls() {
     check(Topology::Cluster, true);
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn the_advice_of_the_chapter_on_java_works() {
-    if !has_java_and_go() {
-        return;
-    }
     for server in [Program::Ochre, REDIS] {
         println!("on {}:", server.name());
         for topology in [Topology::Single, Topology::Cluster] {
@@ -114,10 +115,8 @@ fn the_advice_of_the_chapter_on_java_works() {
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn the_methods_of_redisson_give_the_same_results_as_on_redis() {
-    if !has_java_and_go() {
-        return;
-    }
     let servers = [Program::Ochre, REDIS].map(|program| Server::start(&program, &NO_PASSWORD));
     let [ours, theirs] = servers.each_ref().map(|server| {
         let variables = [("TOPOLOGY", "single".to_owned()), ("PORTS", server.port().to_string())];
@@ -133,20 +132,16 @@ fn the_methods_of_redisson_give_the_same_results_as_on_redis() {
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn the_suite_of_go_redis_has_only_the_known_failures() {
-    if !has_java_and_go() {
-        return;
-    }
     let mut suite = python_script("go/suite.py");
     suite.arg(Program::Ochre.find().unwrap()).args(go_module("github.com/redis/go-redis/v9"));
     print!("{}", run(&mut suite));
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn the_spring_shop_sells_exactly_its_stock_through_a_failover() {
-    if !has_java_and_go() {
-        return;
-    }
     let shop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/spring-shop");
     let mut maven = Command::new("mvn");
     maven

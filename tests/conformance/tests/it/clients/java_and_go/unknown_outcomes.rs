@@ -9,7 +9,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use ochre_conformance::libraries::has_java_and_go;
 use ochre_testkit::{NO_PASSWORD, Program, Server};
 
 use super::program::{Running, both_languages};
@@ -73,10 +72,8 @@ fn proxy(server_port: u16) -> u16 {
 }
 
 #[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn some_clients_repeat_a_command_whose_reply_was_lost() {
-    if !has_java_and_go() {
-        return;
-    }
     for program in [Program::Ochre, REDIS] {
         let server = Server::start(&program, &NO_PASSWORD);
         let port = proxy(server.port());

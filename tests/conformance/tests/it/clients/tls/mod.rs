@@ -427,6 +427,7 @@ fn input_that_is_not_tls_closes_only_its_connection() {
 
 /// A handshake may arrive byte by byte, but a stalled one times out.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_slow_handshake_succeeds_and_a_stalled_one_times_out() {
     let setup = Setup::new("slow");
     let server = setup.server(&[]);
@@ -467,12 +468,13 @@ fn maxclients_bounds_handshakes() {
 
 /// redis-cli and redis-benchmark work over TLS.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn redis_cli_and_redis_benchmark_work_over_tls() {
     let setup = Setup::new("tools");
     let server = setup.server(&["--io-threads", "2"]);
     setup.write(&setup.issue("client"));
     let tool = |name: &str, words: &[&str]| -> String {
-        let binary = ochre_testkit::server::in_path(name).expect("apt-get install redis-tools");
+        let binary = ochre_testkit::server::peer_binary(name).expect("apt-get install redis-tools");
         let port = server.port.to_string();
         let output = Command::new(&binary)
             .current_dir(setup.dir())
@@ -494,6 +496,7 @@ fn redis_cli_and_redis_benchmark_work_over_tls() {
 
 /// A replica receives a diskless snapshot and the replication stream over TLS.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_redis_replica_replicates_over_tls() {
     let setup = Setup::new("replica");
     let options = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];

@@ -6,10 +6,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Server, TempDir};
 
-use super::{
-    MOMENT, NEVER_BUSY, Pause, clients, element, fill, pipeline, replica_of, server, signal,
-    suspend,
-};
+use super::{MOMENT, NEVER_BUSY, Pause, clients, element, fill, pipeline, replica_of, server};
 use crate::support::text_of;
 
 fn offset(client: &mut Client, field: &str) -> u64 {
@@ -95,7 +92,7 @@ fn the_last_snapshot_has_every_acknowledged_script() {
     let pause = Pause::of(100);
     writer.send(&["EVAL", &pause.between("", "return redis.call('set', 'key', 'new')"), "0"]);
     pause.await_start(&server);
-    signal(&server, "-TERM");
+    server.signal("-TERM");
     let is_acknowledged = writer.try_reply().is_ok_and(|reply| text_of(&reply) == "OK");
     assert_eq!(server.await_exit(), Some(0));
     if is_acknowledged {
@@ -140,10 +137,10 @@ fn a_pause_stops_a_batch_of_the_primary() {
     let replica = replica_of(&primary, &[]);
     let [mut admin] = clients(&replica);
     // The commands wait in the socket, so the replica reads them at once.
-    suspend(&replica);
+    replica.signal("-STOP");
     let commands = ["MULTI", "SUNIONSTORE copy large", "INCR count", "EXEC", "INCR count"];
     pipeline(&mut writer, &commands.repeat(WRITES / 2));
-    signal(&replica, "-CONT");
+    replica.signal("-CONT");
     while admin.integer("EXISTS count") == 0 {}
     assert_eq!(admin.shown("CLIENT PAUSE 600000 WRITE"), "OK");
     let state = |admin: &mut Client| (admin.shown("GET count"), offset(admin, "slave_repl_offset"));

@@ -4,7 +4,7 @@ use ochre_testkit::line::show;
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, TempDir};
 
-use super::{MOMENT, NEVER_BUSY, Pause, clients, replica_of, send_lines, server, signal, suspend};
+use super::{MOMENT, NEVER_BUSY, Pause, clients, replica_of, send_lines, server};
 use crate::support::{await_blocked, reply_text, text_of};
 
 /// Options of a server that syncs each write before it replies.
@@ -36,7 +36,7 @@ fn stop_during_a_transfer(stop: impl Fn(&Server, &mut Client)) {
 /// R2.4, G4: a script that SIGTERM ends leaves none of its writes in the append-only file.
 #[test]
 fn sigterm_leaves_no_half_script_in_the_aof() {
-    stop_during_a_transfer(|server, _| signal(server, "-TERM"));
+    stop_during_a_transfer(|server, _| server.signal("-TERM"));
 }
 
 /// R2.4, G4: a script that SHUTDOWN NOSAVE ends leaves none of its writes in the append-only file.
@@ -113,7 +113,7 @@ fn wait_covers_a_pop_that_had_to_block() {
     let [mut worker, mut producer] = clients(&primary);
     worker.send(&["BLPOP", "jobs", "0"]);
     await_blocked(&mut producer, 1);
-    suspend(&replica);
+    replica.signal("-STOP");
     producer.line("RPUSH jobs job");
     assert_eq!(text_of(&worker.reply()), "jobs job");
     assert_eq!(worker.integer("WAIT 1 100"), 0, "a stopped replica cannot have the pop");

@@ -6,7 +6,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Value};
 
-use super::{Pause, beside, clients, element, fill, rounds, server, signal, suspend};
+use super::{Pause, beside, clients, element, fill, rounds, server};
 use crate::support::{await_blocked, reply_text, text_of};
 
 /// Closes a connection at once, even if a child process that is being started shares its socket.
@@ -68,7 +68,7 @@ fn waiting_clients_are_answered_after_the_server_has_stalled() {
     pause.await_start(&server);
     for _ in 0..STALLS {
         std::thread::scope(|scope| {
-            scope.spawn(|| suspend(&server));
+            scope.spawn(|| server.signal("-STOP"));
             for _ in 0..BURST {
                 for reader in &mut readers {
                     reader.send(&["GET", "key"]);
@@ -76,7 +76,7 @@ fn waiting_clients_are_answered_after_the_server_has_stalled() {
             }
         });
         sleep(Duration::from_millis(50));
-        signal(&server, "-CONT");
+        server.signal("-CONT");
     }
     for reader in &mut readers {
         for _ in 0..STALLS * BURST {

@@ -19,7 +19,6 @@ mod exclusion;
 mod one_moment;
 mod turns;
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -100,24 +99,6 @@ impl Pause {
     fn await_start(&self, server: &Server) {
         wait_until("the script runs", || server.log().contains(&self.line));
     }
-}
-
-/// Sends a signal to the server, such as `-TERM`.
-fn signal(server: &Server, name: &str) {
-    let status = Command::new("kill").args([name, &server.pid().to_string()]).status();
-    assert!(status.unwrap().success());
-}
-
-/// Sends SIGSTOP, and waits until every thread of the server has stopped.
-fn suspend(server: &Server) {
-    signal(server, "-STOP");
-    wait_until("all threads have stopped", || {
-        let mut threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
-        threads.all(|thread| {
-            let stat = std::fs::read_to_string(thread.unwrap().path().join("stat"));
-            stat.is_ok_and(|stat| stat.contains(") T "))
-        })
-    });
 }
 
 /// Sends commands in one write, without waiting. No argument may contain a space.

@@ -61,13 +61,13 @@ const ROUND_SECONDS: u64 = 12;
 const SHORT_TTL_MAX: Duration = Duration::from_millis(100);
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn all_features_keep_their_guarantees_under_disturbances() {
     let seed = seed();
     let _seed = PrintSeed(seed);
-    let is_second_tier = std::env::var("OCHRE_TIER").as_deref() == Ok("full");
     let seconds = match std::env::var("OCHRE_STRESS_SECONDS") {
         Ok(text) => text.parse().expect("OCHRE_STRESS_SECONDS is a whole number"),
-        Err(_) if is_second_tier => 120,
+        Err(_) if ochre_testkit::tier::is_second() => 120,
         Err(_) => 6_u64,
     };
     let only = std::env::var("OCHRE_STRESS_ONLY").unwrap_or_default();
@@ -86,6 +86,7 @@ fn all_features_keep_their_guarantees_under_disturbances() {
 
 /// The checks can fail: each violation that is planted through the server appears in the report.
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn planted_violations_are_reported() {
     fn plant(round: &Round) -> Outcome {
         let mut primary = Connection::open(round.primary_port)?;

@@ -9,8 +9,6 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 
-use ochre_testkit::server::in_path;
-use ochre_testkit::skip::may_use;
 use ochre_testkit::{Client, TempDir};
 
 use super::metrics::packaged;
@@ -147,10 +145,8 @@ fn each_row_has_a_fault_and_the_chinese_page_names_the_same_alerts() {
 }
 
 #[test]
+#[ignore = "needs promtool: cargo xtask ci peers"]
 fn every_row_raises_its_finding_and_its_alert() {
-    if !may_use("promtool", in_path("promtool").is_some()) {
-        return;
-    }
     let cases = Mutex::new(cases());
     let failed = Mutex::new(Vec::new());
     let next = || cases.lock().unwrap().pop();

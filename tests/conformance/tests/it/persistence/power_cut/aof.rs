@@ -157,6 +157,7 @@ fn files_of_redis(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn an_aof_directory_of_redis_is_continued() {
     let machine = Machine::new(ALWAYS);
     let mut image = machine.empty_image();
@@ -170,6 +171,7 @@ fn an_aof_directory_of_redis_is_continued() {
 
 /// `cp` syncs nothing.
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_directory_that_was_just_copied_is_durable_before_the_first_write() {
     let machine = Machine::new(ALWAYS);
     let disk = TestDisk::new(machine.empty_image());

@@ -242,6 +242,7 @@ fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn overlapping_slow_commands_starve_neither_a_save_nor_replicaof() {
     let primary = ochre(&[]);
     let server = ochre(&["--io-threads", "1"]);

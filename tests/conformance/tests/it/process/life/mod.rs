@@ -18,7 +18,7 @@ mod switching;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::skip::skip;
+use ochre_testkit::tier::skip;
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::clients::tls;
@@ -393,21 +393,25 @@ fn a_pause_does_not_stop_the_replay() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_shutdown_under_load() {
     all(End::Shutdown);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigterm_under_load() {
     all(End::Terminate);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigkill_under_load() {
     all(End::Kill);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn data_survives_sigkill_during_a_rewrite() {
     all(End::KillDuringRewrite);
 }

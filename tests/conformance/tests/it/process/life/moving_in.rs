@@ -21,9 +21,6 @@ fn end(mut server: Server) {
 }
 
 fn there_and_back(peer: &Program) {
-    if !peer.is_available() {
-        return;
-    }
     // "AOF, always" and "AOF, everysec" leave the same files.
     for (files, options) in [FILES[0], FILES[1], FILES[3]] {
         let what = format!("{}, {files}", peer.name());
@@ -49,16 +46,19 @@ fn there_and_back(peer: &Program) {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_directory_of_redis_7_is_taken_over_and_given_back() {
     there_and_back(&Program::Redis7);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_directory_of_redis_8_is_taken_over_and_given_back() {
     there_and_back(&Program::Redis8);
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_directory_of_valkey_9_is_taken_over_and_given_back() {
     there_and_back(&Program::Valkey9);
 }

@@ -61,6 +61,7 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn a_failed_primary_returns_as_a_replica_with_passwords() {
     for (setup, (_, options)) in SETUPS.iter().zip([FILES[0], FILES[1]]) {
         go_through(setup, options);

@@ -278,6 +278,7 @@ fn a_member_takes_no_data_from_a_primary_outside_its_group() {
 }
 
 #[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
 fn a_replica_of_redis_follows_a_group_through_its_membership_changes() {
     let mut nodes = group(&[]);
     let redis = Server::start(&Program::Redis7, &NO_PASSWORD);
@@ -353,6 +354,7 @@ fn a_source_keeps_the_keys_until_a_majority_of_the_target_has_taken_the_slot() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn switching_the_source_off_and_on_ends_a_move_whose_target_group_is_gone() {
     simulate!();
     let mut cluster = granted_move();

@@ -1,0 +1,22 @@
+//! The number of cases that a random or exhaustive test tries.
+//!
+//! A plain `cargo test` tries a tenth, so that it ends soon. `cargo xtask` sets `OCHRE_TIER`, and then
+//! each test tries all of its cases.
+
+/// A plain `cargo test` tries one of so many cases.
+const FRACTION: usize = 10;
+
+/// How many of `all` random cases to try; at least one.
+pub fn count(all: u64) -> u64 {
+    all.div_ceil(step() as u64)
+}
+
+/// The distance between the cases to try, for a test that goes through all bytes or bits of an input.
+/// It is odd, so that it reaches each position within a word.
+pub fn stride() -> usize {
+    step() | 1
+}
+
+fn step() -> usize {
+    if std::env::var_os("OCHRE_TIER").is_some() { 1 } else { FRACTION }
+}
