@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::Path;
 
+use ochre_base::cases;
 use ochre_base::rng::Rng;
 use ochre_fuzz::{SERVER_TARGETS, TARGETS, Target};
 
@@ -46,17 +47,23 @@ fn damage(rng: &mut Rng, input: &mut Vec<u8>, other: &[u8]) {
 }
 
 #[test]
+fn known_inputs_do_no_harm() {
+    try_targets(TARGETS, 0);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn known_and_damaged_inputs_do_no_harm() {
     try_targets(TARGETS, 10_000);
 }
 
 #[test]
 fn known_and_damaged_inputs_do_a_server_no_harm() {
-    try_targets(SERVER_TARGETS, 200);
+    try_targets(SERVER_TARGETS, cases::count(200));
 }
 
 /// Runs each target on its corpus, and on so many mutated inputs.
-fn try_targets(targets: &[(&str, Target)], damaged: usize) {
+fn try_targets(targets: &[(&str, Target)], damaged: u64) {
     let seed = std::env::var("OCHRE_SEED").map_or(1, |text| text.parse().unwrap());
     for (name, check) in targets {
         let corpus = corpus(name);

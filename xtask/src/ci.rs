@@ -62,13 +62,14 @@ const FIRST_TIER: &[Stage] = &[
             step("tools", "the browser, the terminal, and Python and Node.js clients", |tally| {
                 ignored_tests("tools", Dev, "--test *", tally)
             }),
-            step("others", "the kit, the fuzzers' corpus, the benchmarks and xtask", others),
+            step("others", "the kit, the benchmarks and xtask", others),
         ],
     },
 ];
 
 /// The packages that `cargo test` leaves out. The last one keeps the features of the shared build.
-pub(crate) const OTHER_PACKAGES: &str = "-p ochre-kit -p ochre-kit-integrations -p ochre-fuzz -p ochre-bench -p xtask -p ochre-workspace-hack";
+pub(crate) const OTHER_PACKAGES: &str =
+    "-p ochre-kit -p ochre-kit-integrations -p ochre-bench -p xtask -p ochre-workspace-hack";
 
 /// The steps whose tests need no peer.
 const WITHOUT_PEERS: &[&str] = &[PLAIN, "slow", "tools"];
