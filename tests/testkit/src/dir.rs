@@ -7,9 +7,25 @@ use crate::raw::TIMEOUT;
 use crate::server::{Program, Server};
 use crate::time::{Instant, sleep};
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Creates a new directory under the system's temporary one.
+///
+/// The name has a time, because a killed run with the same process ID may have left its directories,
+/// and those of another user cannot be removed.
+pub(crate) fn create(name: &str) -> io::Result<PathBuf> {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    let stamp = UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_micros());
+    let name = format!("ochre-{name}-{:07}-{count}-{stamp:06}", std::process::id());
+
+    let path = std::env::temp_dir().join(name);
+    fs::create_dir(&path)?;
+    Ok(path)
+}
 
 /// A temporary directory, removed on drop.
 #[derive(Debug)]
@@ -18,16 +34,7 @@ pub struct TempDir(PathBuf);
 impl TempDir {
     /// Creates an empty directory. Panics on failure.
     pub fn new(name: &str) -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("ochre-{name}-{:07}-{count}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        // Remove any directory left by a killed run with the same process ID.
-        drop(fs::remove_dir_all(&path));
-        if let Err(error) = fs::create_dir_all(&path) {
-            panic!("cannot make {}: {error}", path.display());
-        }
-        Self(path)
+        Self(create(name).unwrap_or_else(|error| panic!("cannot make a directory: {error}")))
     }
 
     /// The directory's path.

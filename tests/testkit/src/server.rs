@@ -28,7 +28,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -207,7 +206,7 @@ impl Server {
         options: &[&str],
     ) -> Result<Server, String> {
         let text = |what: &str, error: io::Error| format!("{what}: {error}");
-        let dir = own_dir().map_err(|e| text("cannot make a directory", e))?;
+        let dir = crate::dir::create("test").map_err(|e| text("cannot make a directory", e))?;
         let log = File::create(dir.join("log")).map_err(|e| text("cannot make the log", e))?;
         let given = options.windows(2).rfind(|pair| pair[0] == "--port");
         let port = match given.and_then(|pair| pair[1].parse().ok()) {
@@ -372,15 +371,4 @@ impl Drop for Server {
         let _ = fs::remove_dir_all(&self.dir);
         access::forget_own(self.port, &self.dir);
     }
-}
-
-/// A new directory under the system's temporary one, named after this process.
-fn own_dir() -> io::Result<PathBuf> {
-    static COUNT: AtomicU32 = AtomicU32::new(0);
-    let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |d| d.subsec_nanos());
-    let name = format!("ochre-test-{:07}-{count}-{stamp:09}", std::process::id());
-    let dir = std::env::temp_dir().join(name);
-    fs::create_dir(&dir)?;
-    Ok(dir)
 }
