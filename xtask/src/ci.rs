@@ -441,6 +441,8 @@ fn arm(tally: &mut Tally) -> Result<()> {
 
     let words = "test --workspace --profile=optimized --lib --no-fail-fast";
     let mut tests = platforms::cross(platforms::ARM, words);
+    // The one unit test that needs a peer is left out, and the slow ones run.
+    tests.args(["--", "--include-ignored", "--skip", "a_node_joins_a_cluster_of_redis"]);
     // With all its cases, one property test takes minutes under the emulator.
     count_tests(tests.env("PROPTEST_CASES", "16"), tally)
 }
@@ -462,7 +464,7 @@ fn sanitizer(tally: &mut Tally) -> Result<()> {
     crate::fuzz::sanitize(&mut tests, "");
     // Checked frames are several times as large.
     tests.env("RUST_MIN_STACK", (64 << 20).to_string());
-    count_tests(&mut tests, tally)?;
+    count_tests(tests.args(["--", "--include-ignored"]), tally)?;
     crate::fuzz::run(&[&["60"], &crate::fuzz::LUA_TARGETS[..]].concat())
 }
 
@@ -481,7 +483,10 @@ fn crates(_: &mut Tally) -> Result<()> {
     let private =
         "bench conformance fuzz kit-integrations simulator testkit workspace-hack".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
-    succeed(package.arg("--exclude=xtask"))
+    let packaged = succeed(package.arg("--exclude=xtask"));
+
+    // That build has replaced the server's list of sources, by which the tests check its age.
+    packaged.and(Dev.build_server().map(drop))
 }
 
 fn dependencies(_: &mut Tally) -> Result<()> {

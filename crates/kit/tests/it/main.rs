@@ -1,6 +1,7 @@
 //! Tests of the kit through its public API, each against a server of its own.
 //!
-//! `OCHRE_KIT_SERVER` chooses a peer: `redis7`, `valkey9` or `redis8`. Otherwise Ochre runs in this process.
+//! With `OCHRE_TIER=full`, `OCHRE_KIT_SERVER` chooses a peer: `redis7`, `valkey9` or `redis8`.
+//! Otherwise Ochre runs in this process.
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 mod cache;

@@ -5,7 +5,7 @@
 //! sessions with sliding TTLs, and gets the same requests at the same pace. Valkey's figures are
 //! only printed.
 //!
-//! `OCHRE_BAD_DAY_SECONDS` is the length of the day. Without it the test is skipped.
+//! `OCHRE_BAD_DAY_SECONDS` is the length of the day, by default 600.
 
 use std::fs;
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! Backups into S3 buckets, and restoring from them. The S3 server is moto, which pip installs.
 //!
 //! These tests belong to the second tier. They need a server built with the feature
-//! `object-stores`; set `OCHRE_TEST_BUCKETS` to say that it is.
+//! `object-stores`, which the step `buckets` builds.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};

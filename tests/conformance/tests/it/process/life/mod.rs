@@ -18,7 +18,6 @@ mod switching;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::tier::skip;
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::clients::tls;
@@ -341,13 +340,9 @@ fn all(how: End) {
 /// The configuration file of Debian's redis-server package. The test changes only the port,
 /// directory, log and pid file.
 #[test]
+#[ignore = "needs Debian's Redis and root: cargo xtask ci peers"]
 fn data_survives_restarts_with_unchanged_configuration_files() {
     const PATH: &str = "/etc/redis/redis.conf";
-    // Only root and the group `redis` may read the file.
-    if let Err(error) = std::fs::File::open(PATH) {
-        skip(&format!("{PATH} cannot be read: {error}"));
-        return;
-    }
     let setup = Setup { name: PATH, options: &[PATH], later: &[], login: None };
     live(&setup, "its own files", &[], End::Terminate);
 }
