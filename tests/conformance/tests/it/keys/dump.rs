@@ -3,8 +3,8 @@
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Client, Program, Server, Value};
 
-use crate::redis7_pair;
 use crate::support::{debug_server, reply_text, text_of};
+use crate::{redis_pair, redis7_pair};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 
@@ -579,4 +579,33 @@ fn a_type_of_valkey_is_not_decoded_as_a_type_of_redis() {
             "{reply}"
         );
     }
+}
+
+/// A stream is more than its entries. Without its last ID, it would accept old IDs again.
+#[test]
+fn a_stream_keeps_its_ids_and_groups_however_few_entries_are_left() {
+    let mut pair = redis_pair(&[]);
+    for change in
+        ["XDEL s 1-1", "XDEL s 3-1", "XDEL s 1-1 2-1 3-1", "XTRIM s MAXLEN 0", "XSETID s 9-9"]
+    {
+        pair.script(&format!(
+            r#"
+            DEL s copy
+            XADD s 1-1 f v
+            XADD s 2-1 f v
+            XADD s 3-1 f v
+            XGROUP CREATE s group 0
+            XREADGROUP GROUP group reader COUNT 2 STREAMS s >
+            {change}
+            EVAL "return redis.call('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]))" 2 s copy
+            XLEN copy
+            XPENDING copy group
+            XINFO GROUPS copy
+            XADD copy 3-1 f v
+            XADD copy 9-1 f v
+            XREADGROUP GROUP group reader STREAMS copy >
+            "#
+        ));
+    }
+    pair.finish();
 }

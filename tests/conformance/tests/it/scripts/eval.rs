@@ -426,3 +426,39 @@ fn numbers_reach_commands_in_their_shortest_exact_form() {
         assert_eq!(reply.bytes().unwrap(), text.as_bytes(), "{number}");
     }
 }
+
+/// A script that returns a reply unchanged can hide a wrong conversion, so these look at the value.
+#[test]
+fn each_kind_of_reply_reaches_lua_as_in_redis() {
+    let mut pair = redis_pair(&[]);
+    pair.script("SET string 1\nRPUSH list a\nHSET hash f v\nSADD set m\nZADD zset 1.5 m");
+
+    for version in [2, 3] {
+        let script = format!(
+            "redis.setresp({version}) local reply = redis.pcall(unpack(ARGV)) \
+             return type(reply) .. ' ' .. cjson.encode({{reply}})"
+        );
+        for command in [
+            "PING",
+            "STRLEN string",
+            "GET string",
+            "GET missing",
+            "LPOP missing 2",
+            "XREAD STREAMS missing 0",
+            "LRANGE missing 0 -1",
+            "LRANGE list 0 -1",
+            "MGET string missing string",
+            "HGETALL hash",
+            "HGETALL missing",
+            "SMEMBERS set",
+            "ZSCORE zset m",
+            "LLEN string",
+        ] {
+            pair.run(
+                &Vec::from_iter(["EVAL", &script, "0"].into_iter().chain(command.split(' '))),
+                &[],
+            );
+        }
+    }
+    pair.finish();
+}
