@@ -60,7 +60,7 @@ const FIRST_TIER: &[Stage] = &[
         steps: &[
             step("slow", "tests with much data or long loads, in the optimized build", slow),
             step("tools", "the browser, the terminal, and Python and Node.js clients", |tally| {
-                ignored_tests("tools", Dev, "--test *", tally)
+                ignored_tests("tools", Optimized, "--test *", tally)
             }),
             step("others", "the kit, the benchmarks and xtask", others),
         ],
