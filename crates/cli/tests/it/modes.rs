@@ -87,7 +87,9 @@ fn the_doctor_names_a_pause_of_all_commands() {
 
 #[test]
 fn keys_are_ranked() {
-    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
+    // Without `lfu-decay-time 0`, the counter would fall by one when a new minute begins.
+    let counting = ["--lfu-log-factor", "0", "--lfu-decay-time", "0"];
+    let server = Server::ochre(&[&["--maxmemory-policy", "allkeys-lfu"], &counting[..]].concat());
     let fill = String::from_iter(
         (0..3000).map(|key| format!("rpush list:{} {key}\r\nget hot\r\n", key % 1499)),
     );
