@@ -6,13 +6,13 @@
 /// A plain `cargo test` tries one of so many cases.
 const FRACTION: usize = 10;
 
-/// How many of `all` random cases to try; at least one.
+/// The number of random cases to try, out of `all`. It is rounded up.
 pub fn count(all: u64) -> u64 {
     all.div_ceil(step() as u64)
 }
 
 /// The distance between the cases to try, for a test that goes through all bytes or bits of an input.
-/// It is odd, so that it reaches each position within a word.
+/// The stride is odd, so that it reaches each position within a word.
 pub fn stride() -> usize {
     step() | 1
 }

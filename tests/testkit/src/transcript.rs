@@ -25,7 +25,7 @@ const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/transcrip
 
 const STALE: &str = "Record it again: `cargo xtask install`, then `cargo xtask test NAME`.";
 
-/// What `observe` has seen of a peer, or its recording. For a comparison that no
+/// Returns the result of `observe` on a peer, or its recording. For a comparison that no
 /// [`Pair`](crate::oracle::Pair) can make, such as that of a cluster or of a program's output.
 ///
 /// `question` is all that the observation depends on, so that a stale recording is noticed.

@@ -118,7 +118,7 @@ fn norms(row: &Row, command: &[Vec<u8>], is_default: bool) -> Vec<Norm> {
         // These have dates, or a set's own order.
         || has("FULL")
         || has("BY") && has("set")
-        // It goes on beyond a gap, as COMPAT.md says. `modules::array` compares it.
+        // ARLASTITEMS goes on beyond a gap, as COMPAT.md says. `modules::array` compares it.
         || row.name == "arlastitems"
     {
         norms.push(Norm::Kind);
