@@ -1,10 +1,7 @@
 //! The number of cases that a random or exhaustive test tries.
 //!
-//! A plain `cargo test` tries a tenth, so that it ends soon. `cargo xtask` sets `OCHRE_TIER`, and then
-//! each test tries all of its cases.
-
-/// A plain `cargo test` tries one of so many cases.
-const FRACTION: usize = 10;
+//! A plain `cargo test` tries a tenth, so that it ends soon. `cargo xtask` sets `OCHRE_TIER`: the first
+//! tier tries a third, because its build is not optimized, and the second tier tries all.
 
 /// The number of random cases to try, out of `all`. It is rounded up.
 pub fn count(all: u64) -> u64 {
@@ -17,6 +14,11 @@ pub fn stride() -> usize {
     step() | 1
 }
 
+/// A test tries one of so many cases.
 fn step() -> usize {
-    if std::env::var_os("OCHRE_TIER").is_some() { 1 } else { FRACTION }
+    match std::env::var_os("OCHRE_TIER") {
+        None => 10,
+        Some(tier) if tier == "first" => 3,
+        Some(_) => 1,
+    }
 }
