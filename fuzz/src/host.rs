@@ -40,7 +40,7 @@ pub(crate) fn vm() -> Vm<Nobody> {
         server_version: "0.0.0",
         compat: ochre_base::compat::Compat::Redis72,
     };
-    let mut vm = Vm::new(&constants).expect("an interpreter");
+    let mut vm = Vm::new(&constants, std::sync::Arc::default()).expect("an interpreter");
     vm.set_limits(Limits { memory: 32 << 20, instructions: 2_000_000 });
     vm
 }

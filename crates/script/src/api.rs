@@ -15,7 +15,6 @@ use crate::lua::{
 };
 use crate::luau::{Args, Frame, Stack, Value};
 use crate::numbers::to_long;
-use crate::random::Random;
 use crate::vm::{Host, Propagation, Shared};
 use crate::{luau, shebang, source, wording};
 
@@ -91,7 +90,7 @@ pub(crate) fn push_natives<H: Host>(
     add("acl_check_cmd", acl_check_cmd);
     add("random", random);
     add("randomseed", |_, shared, args| {
-        shared.random = Random::new(int(args, 1, "randomseed")?);
+        shared.state.seed(int(args, 1, "randomseed")?);
         Ok(())
     });
     add("clock", |stack, shared, _| {
@@ -114,7 +113,8 @@ pub(crate) fn push_natives<H: Host>(
 
     crate::lib_bit::push_library(stack);
     stack.set_field(c"bit");
-    crate::lib_cjson::push_library(stack);
+    let json = Rc::clone(&shared.borrow().state.json);
+    crate::lib_cjson::push_library(stack, &json);
     stack.set_field(c"cjson");
     crate::lib_cmsgpack::push_library(stack);
     stack.set_field(c"cmsgpack");
@@ -312,7 +312,7 @@ fn acl_check_cmd<H: Host>(
 
 /// `math.random`, with Redis' generator.
 fn random<H: Host>(stack: &mut Stack<'_>, shared: &mut Shared<H>, args: Args<'_>) -> Native<()> {
-    let draw = shared.random.next();
+    let draw = shared.state.draw();
     let empty = |at| Err(bad_argument(at, "random", "interval is empty"));
     let value = match args.len() {
         0 => draw,

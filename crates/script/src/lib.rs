@@ -2,6 +2,7 @@
 //! commands that scripts call.
 //!
 //! * [`vm`]: one interpreter: compiling, running, limits; commands go out through [`Host`];
+//! * [`state`]: the random numbers and the settings of `cjson`, which all interpreters share;
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
 //! * `source`: the parser of Lua 5.1, and the only way to Luau's compiler;
@@ -32,6 +33,7 @@ pub mod proof;
 mod random;
 pub mod shebang;
 mod source;
+pub mod state;
 pub mod store;
 mod tokens;
 pub mod vm;

@@ -2,7 +2,7 @@
 --
 -- Everything that scripts share is frozen here or by the caller: Luau refuses to change a frozen table, whichever
 -- function tries. So a script leaves nothing for the next but the settings of cjson and the state of math.random, as
--- with the peers.
+-- with the peers. The server holds those, not the interpreter.
 --
 -- Whatever catches an error rewords it as Lua 5.1 would have raised it.
 

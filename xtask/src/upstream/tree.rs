@@ -127,7 +127,7 @@ impl<'p> Tree<'p> {
         match self.part.mode {
             Mode::External(loops) => {
                 let port = self.port + 1;
-                server = Some(self.start_server(port, loops)?);
+                server = Some(self.start_server(port, loops, unit)?);
                 tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
             }
             Mode::DropIn | Mode::Tools => {
@@ -147,7 +147,7 @@ impl<'p> Tree<'p> {
         })
     }
 
-    fn start_server(&self, port: u16, loops: u8) -> Result<Group> {
+    fn start_server(&self, port: u16, loops: u8, unit: &str) -> Result<Group> {
         let data = self.dir.join("data");
         if data.exists() {
             fs::remove_dir_all(&data)?;
@@ -165,6 +165,10 @@ impl<'p> Tree<'p> {
             "--enable-debug-command",
             "yes",
         ]);
+        // Each loop has its own interpreter, which no script may notice.
+        if loops > 1 && matches!(unit, "unit/scripting" | "unit/functions") {
+            server.args(["--io-threads-shuffle", "yes"]);
+        }
         server.args(["--enable-protected-configs", "yes", "--dir"]).arg(&data);
         let server = Group::spawn(server.stdout(File::create(data.join("log"))?))?;
         let listens = || Ok(TcpStream::connect(("127.0.0.1", port)).is_ok());

@@ -268,6 +268,7 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         Ok(())
     };
     commit(cx, args, change)?;
+    cx.engine.scripts.state.reset_json(ochre_script::vm::Entry::Function);
     cx.reply().ok();
     Ok(())
 }

@@ -11,7 +11,9 @@ use ochre_command::spec::{Flags, ScriptArgument};
 use ochre_keyspace::admission::Obstacle;
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_script::shebang;
+use ochre_script::state::State;
 use ochre_script::store::{Libraries, Scripts};
+use ochre_script::vm::Entry;
 
 use crate::state::registry::Row;
 
@@ -79,6 +81,8 @@ impl Slow {
 pub struct ScriptEngine {
     scripts: Mutex<Scripts>,
     libraries: Mutex<Libraries>,
+    /// The random numbers and the settings of `cjson`, for all interpreters.
+    pub(crate) state: Arc<State>,
     /// Incremented by SCRIPT FLUSH, which makes each thread recreate its interpreter.
     epoch: AtomicU64,
     /// The libraries' epoch, readable without the lock.
@@ -104,6 +108,7 @@ impl ScriptEngine {
         Self {
             scripts: Mutex::default(),
             libraries: Mutex::default(),
+            state: Arc::default(),
             epoch: AtomicU64::new(0),
             library_epoch: AtomicU64::new(0),
             slow_count: AtomicU32::new(0),
@@ -152,6 +157,7 @@ impl ScriptEngine {
     /// Discards all scripts; each loop gets a new interpreter.
     pub(crate) fn flush(&self) {
         self.scripts().clear();
+        self.state.reset_json(Entry::Script);
         self.epoch.fetch_add(1, Ordering::Release);
     }
 

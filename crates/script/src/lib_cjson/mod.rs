@@ -30,9 +30,9 @@ enum Invalid {
     Null,
 }
 
-/// The cjson settings. As in Redis, they last as long as the interpreter.
-#[derive(Debug, Clone)]
-struct Settings {
+/// The settings of one cjson table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Settings {
     sparse_convert: bool,
     sparse_ratio: i32,
     sparse_safe: i32,
@@ -63,22 +63,35 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    /// Takes only the settings that differ between `before` and `after`, because another script may
+    /// have changed the others meanwhile.
+    pub(crate) fn merge(&mut self, before: &Self, after: &Self) {
+        macro_rules! merged {
+            ($($field:ident)*) => {
+                Self { $($field: if after.$field == before.$field { self.$field } else { after.$field }),* }
+            };
+        }
+        *self = merged!(sparse_convert sparse_ratio sparse_safe encode_depth decode_depth precision
+            encode_invalid decode_invalid keep_buffer marks_arrays);
+    }
+}
+
 type Shared = Rc<RefCell<Settings>>;
 
-/// Pushes the library's table, with settings of its own.
-pub(crate) fn push_library(stack: &mut Stack<'_>) {
-    let shared = Shared::default();
+/// Pushes a table of the library, which reads and changes the settings `shared`.
+pub(crate) fn push_library(stack: &mut Stack<'_>, shared: &Shared) {
     stack.push_table(0, 0);
     stack.add_field(c"_NAME", Value::String(b"cjson"));
     stack.add_field(c"_VERSION", Value::String(b"2.1.0"));
     stack.add_field(c"null", Value::Null);
     stack.add_function("new", |stack, _| {
-        push_library(stack);
+        push_library(stack, &Shared::default());
         Ok(())
     });
 
     let mut add = |name: &str, run: fn(&mut Stack<'_>, &Shared, Args<'_>) -> Native<()>| {
-        let shared = Rc::clone(&shared);
+        let shared = Rc::clone(shared);
         stack.add_function(name, move |stack, args| run(stack, &shared, args));
     };
     add("encode", encode);
@@ -385,4 +398,19 @@ impl Encoder<'_> {
 
 fn cannot(what: &str, reason: &str) -> Fault {
     format!("Cannot serialise {what}: {reason}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Settings;
+
+    #[test]
+    fn the_changes_of_two_concurrent_scripts_both_last() {
+        let before = Settings::default();
+        let mut settings = before;
+
+        settings.merge(&before, &Settings { precision: 3, ..before });
+        settings.merge(&before, &Settings { decode_depth: 5, ..before });
+        assert_eq!(settings, Settings { precision: 3, decode_depth: 5, ..before });
+    }
 }

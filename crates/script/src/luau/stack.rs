@@ -24,31 +24,6 @@ use super::{Context, Handle, Heap, Interpreter};
 use crate::lua::Native;
 use crate::source::Checked;
 
-/// Globals about which the compiler may assume nothing. All but the first two exist only in Luau, whose
-/// bytecode would call them without a lookup.
-const UNKNOWN_GLOBALS: &[&CStr] =
-    &[c"KEYS", c"ARGV", c"bit32", c"buffer", c"integer", c"rawlen", c"typeof", c"vector"];
-
-/// Functions for which the bytecode may not use its built-in version.
-const DISABLED_BUILTINS: &[&CStr] = &[
-    // A builtin is looked up after its arguments, which would change which undefined name an error
-    // reports.
-    c"getmetatable",
-    // These would bypass their adapters. The other builtins take only arguments that need none.
-    c"math.ldexp",
-    c"math.log",
-    c"unpack",
-    // Lua 5.1 lacks these.
-    c"math.clamp",
-    c"math.isfinite",
-    c"math.isinf",
-    c"math.isnan",
-    c"math.lerp",
-    c"math.round",
-    c"math.sign",
-    c"table.unpack",
-];
-
 /// Runs before one of Luau's library functions: see [`Stack::adapt`].
 pub(crate) type Adapter = fn(&mut Stack<'_>, Args<'_>) -> Native<Next>;
 
@@ -394,12 +369,6 @@ impl Stack<'_> {
         unsafe { ffi::lua_setreadonly(self.state, self.consume_into_table(0), is_frozen.into()) };
     }
 
-    /// Sets whether code that has the top table as its globals may look them up once, when it is loaded.
-    pub(crate) fn set_lasting(&mut self, is_lasting: bool) {
-        // SAFETY: `consume_into_table` checks the stack.
-        unsafe { ffi::lua_setsafeenv(self.state, self.consume_into_table(0), is_lasting.into()) };
-    }
-
     /// Empties the top table.
     pub(crate) fn clear_table(&mut self) {
         // SAFETY: `consume_into_table` checks the stack.
@@ -499,16 +468,9 @@ impl Stack<'_> {
         let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
         let name = CString::new(name).unwrap_or_default();
 
-        let list = |names: &[&CStr]| {
-            Vec::from_iter(names.iter().map(|it| it.as_ptr()).chain([ptr::null()]))
-        };
-        let mutable = list(UNKNOWN_GLOBALS);
-        let disabled = list(DISABLED_BUILTINS);
         let mut options = ffi::lua_CompileOptions::default();
         options.optimizationLevel = code.may_optimize().into();
-        options.mutableGlobals = mutable.as_ptr();
-        options.disabledBuiltins = disabled.as_ptr();
-        // SAFETY: both lists end with null, and outlive the call. Only the compiler's own bytecode is
+        // SAFETY: the options hold no pointer, and only the compiler's own bytecode is
         // loaded. That pushes one value: the function, or a message.
         let status = unsafe {
             let bytecode = ffi::luau_compile(code.text(), options);

@@ -31,11 +31,18 @@ fn precedence(word: &[u8]) -> u8 {
 impl Parser<'_> {
     /// Parses one or more expressions separated by commas.
     pub(super) fn expressions(&mut self) -> Parsed {
+        Ok(self.counted_expressions()?.1)
+    }
+
+    /// Like [`Parser::expressions`], and also returns their number.
+    pub(super) fn counted_expressions(&mut self) -> Parsed<(usize, Height)> {
+        let mut count = 1;
         let mut height = self.expression()?;
         while self.eat(",")? {
+            count += 1;
             height = height.max(self.expression()?);
         }
-        Ok(height)
+        Ok((count, height))
     }
 
     pub(super) fn expression(&mut self) -> Parsed {
@@ -48,9 +55,6 @@ impl Parser<'_> {
             let mut height = parser.operand()?;
             while precedence(parser.word()) > floor {
                 let operator = parser.word();
-                if operator == b".." {
-                    parser.concatenations += 1;
-                }
                 parser.accept()?;
 
                 let is_right_associative = matches!(operator, b".." | b"^");
@@ -81,11 +85,8 @@ impl Parser<'_> {
             }
             Some(Token::Sign(b"{")) => self.table(),
             Some(Token::Name(b"function")) => {
-                self.write(b"(");
                 self.accept()?;
-                let height = self.body(false, self.lexer.line)?;
-                self.write(b")");
-                Ok(1 + height)
+                Ok(1 + self.body(false, self.lexer.line)?)
             }
             _ => Ok(self.suffixed()?.1),
         }

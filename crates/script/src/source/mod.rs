@@ -11,7 +11,12 @@
 //! | a string or number | its value, in one fixed notation | Luau has other escapes and numerals. |
 //! | a statement | ends with `;` | Both parsers must end it at the same token. |
 //! | `arg` in a function with `...` | a declared local | Luau lacks it. |
-//! | `local function f`, `function() end` | `local f; f = function`, `(function() end)` | The compiler follows locals that are initialized with functions, in exponential time. |
+//! | `a, b = x, f()` | `a, b = x, f(), a, b` | Luau would assign `a` before it calls `f`, which may use `a`. |
+//!
+//! **A script is not optimized**, because the optimizer makes assumptions that Lua 5.1 does not. It
+//! takes a table for a constant although a metamethod can change it, turns `x ^ 0.5` into a square
+//! root, shares closures, and calls its own versions of library functions. It also needs exponential
+//! time for some texts.
 //!
 //! Failure: a syntax error has the message of Lua 5.1. Costs: O(text).
 
@@ -28,20 +33,11 @@ use crate::luau::{Args, Stack, Value};
 /// The most memory that the compiler needs for one token of the source, in bytes.
 const TOKEN_BYTES: usize = 256;
 
-/// The most concatenations in a text that is optimized. The optimizer may make a constant of 4 kB
-/// for each.
-const FOLDED_MAX: usize = 256;
-
-/// The limit of an optimized text's longest string times its tokens. The optimizer hashes a constant
-/// string again for each use of a local that holds it.
-const HASHED_BYTES_MAX: usize = 1 << 24;
-
 /// Text that Luau's compiler may see. Only this module can make it.
 pub(crate) struct Checked {
     text: Vec<u8>,
     tokens: usize,
-    concatenations: usize,
-    longest_string: usize,
+    is_prelude: bool,
     /// The text takes [`pack`] as its argument, and returns the script's function.
     needs_pack: bool,
 }
@@ -50,17 +46,16 @@ impl Checked {
     /// The prelude, which is part of the program.
     pub(crate) fn prelude() -> Self {
         let text = include_bytes!("../prelude.lua").to_vec();
-        Self { text, tokens: 0, concatenations: 0, longest_string: 0, needs_pack: false }
+        Self { text, tokens: 0, is_prelude: true, needs_pack: false }
     }
 
     pub(crate) fn text(&self) -> &[u8] {
         &self.text
     }
 
-    /// Whether the optimizer needs little time and memory for this text.
+    /// Whether the optimizer may see this text.
     pub(crate) fn may_optimize(&self) -> bool {
-        self.concatenations <= FOLDED_MAX
-            && self.longest_string.saturating_mul(self.tokens) <= HASHED_BYTES_MAX
+        self.is_prelude
     }
 }
 

@@ -21,9 +21,6 @@ const HEIGHT_MAX: Height = 1200;
 /// Maximum locals of a function together with those around it. Bounds the cost of resolving a name.
 const SCOPE_MAX: usize = 1000;
 
-/// Luau reuses a closure where Lua 5.1 makes a new one, unless the text mentions `setfenv`.
-const DISTINCT_CLOSURES: &[u8] = b"if false then setfenv() end;";
-
 /// The height of a syntax tree.
 pub(super) type Height = usize;
 
@@ -34,11 +31,9 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
     let mut parser = Parser {
         lexer: Lexer::new(code),
         token: None,
-        out: DISTINCT_CLOSURES.to_vec(),
+        out: Vec::new(),
         out_line: 1,
         tokens: 0,
-        longest_string: 0,
-        concatenations: 0,
         is_call_certain: false,
         levels: 0,
         locals: Vec::new(),
@@ -53,10 +48,10 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
         return parser.fail(Problem::Expected("<eof>"));
     }
 
-    let Parser { out, tokens, concatenations, longest_string, arg_places, .. } = parser;
+    let Parser { out, tokens, arg_places, .. } = parser;
     let needs_pack = !arg_places.is_empty();
     let text = if needs_pack { with_arg(&out, arg_places) } else { out };
-    Ok(Checked { text, tokens, concatenations, longest_string, needs_pack })
+    Ok(Checked { text, tokens, is_prelude: false, needs_pack })
 }
 
 /// Inserts the declarations of `arg`. They use no global, because a script may hide any.
@@ -116,8 +111,6 @@ pub(super) struct Parser<'t> {
     /// The line of the last token in `out`.
     pub(super) out_line: usize,
     tokens: usize,
-    longest_string: usize,
-    pub(super) concatenations: usize,
     /// The next call begins a field of a table. Only there may a line break precede its parenthesis.
     pub(super) is_call_certain: bool,
     levels: usize,
@@ -162,11 +155,7 @@ impl<'t> Parser<'t> {
         self.out_line = self.lexer.line;
 
         match self.token {
-            Some(Token::Text(_)) => {
-                let value = self.lexer.string_value();
-                self.longest_string = self.longest_string.max(value.len());
-                write_string(&mut self.out, value);
-            }
+            Some(Token::Text(_)) => write_string(&mut self.out, self.lexer.string_value()),
             Some(Token::Number(f64::INFINITY)) => self.write(b"1e999"),
             Some(Token::Number(number)) => self.write(format!("{number:e}").as_bytes()),
             _ => self.write(self.word()),
@@ -177,6 +166,16 @@ impl<'t> Parser<'t> {
     pub(super) fn write(&mut self, text: &[u8]) {
         self.out.extend_from_slice(text);
         self.out.push(b' ');
+    }
+
+    /// Inserts text at an earlier position of the output.
+    pub(super) fn insert(&mut self, offset: usize, text: &[u8]) {
+        self.out.splice(offset..offset, text.iter().copied());
+
+        // The functions that have ended after `offset` are the last in the list.
+        for place in self.arg_places.iter_mut().rev().take_while(|place| place.offset > offset) {
+            place.offset += text.len();
+        }
     }
 
     /// Accepts the next token if it is this word or sign.

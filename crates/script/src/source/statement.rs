@@ -72,11 +72,9 @@ impl<'t> Parser<'t> {
     }
 
     fn local(&mut self) -> Parsed {
-        if self.word() == b"function" {
-            self.skip()?;
+        if self.eat("function")? {
             let name = self.name()?;
             self.declare(&[name])?;
-            self.write(&[b";", name, b"=function"].concat());
             return self.body(false, self.lexer.line);
         }
 
@@ -213,21 +211,45 @@ impl<'t> Parser<'t> {
     }
 
     fn call_or_assignment(&mut self) -> Parsed {
+        let start = self.out.len();
         let mut height = 0;
-        for earlier_targets in 0.. {
+        let mut targets = 0;
+        // The targets that are plain names, each after a comma.
+        let mut names = Vec::new();
+
+        while targets == 0 || self.eat(",")? {
+            let name = self.sees_name().then(|| self.word());
             let (kind, target) = self.suffixed()?;
-            self.check_targets(earlier_targets)?;
+            self.check_targets(targets)?;
             match kind {
-                Kind::Call if earlier_targets == 0 => return Ok(target),
+                Kind::Call if targets == 0 => return Ok(target),
                 Kind::Variable => height = height.max(target),
                 _ => return self.fail(Problem::NotAssignable),
             }
-            if !self.eat(",")? {
-                break;
+
+            if let Some(name) = name.filter(|_| target == 1) {
+                names.push(b',');
+                names.extend_from_slice(name);
             }
+            targets += 1;
         }
 
         self.expect("=")?;
-        Ok(height.max(self.expressions()?))
+        let first_value = self.out.len();
+        let (values, value_height) = self.counted_expressions()?;
+
+        // Luau writes a local before it evaluates the next value, unless a later value names it.
+        if values > 1 && !names.is_empty() {
+            if values >= targets {
+                // Surplus names cost no instruction.
+                self.write(&names);
+            } else {
+                // The last value may have several results, so it must stay the last. Luau looks at
+                // the values of fields after those of locals.
+                self.insert(first_value, &[b"false and {0", &names[..], b"},"].concat());
+                self.insert(start, b"({}).x,");
+            }
+        }
+        Ok(height.max(value_height))
     }
 }

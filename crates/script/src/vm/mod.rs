@@ -11,21 +11,23 @@
 //! interpreter's allocator; running out is an ordinary error.
 //!
 //! **Globals.** The tables that scripts share are frozen. KEYS and ARGV are the only globals that change, and only
-//! the runner sets them.
+//! the runner sets them. The module `state` holds all that a script leaves for the next.
 //!
 //! Failure: a failed run returns an error message, and the interpreter remains usable.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ochre_base::compat::Compat;
+use ochre_base::token;
 use ochre_resp::{Output, Protocol, Reply};
 
 use crate::api::{self, Constants};
 use crate::lua::{COUNTED, Fault, NO_MEMORY, Native};
 use crate::luau::{self, Handle, Interpreter, Stack, Table, Value};
-use crate::random::Random;
 use crate::shebang::Flags;
+use crate::state::{State, View};
 use crate::{convert, source, wording};
 
 /// Number of instructions charged per safe point.
@@ -103,8 +105,8 @@ pub(crate) struct Shared<H> {
     pub(crate) protocol: Protocol,
     /// The server whose formatting of numbers is used for command arguments.
     pub(crate) compat: Compat,
-    /// The generator behind `math.random`.
-    pub(crate) random: Random,
+    /// The random numbers, and the settings of `cjson`.
+    pub(crate) state: View,
     /// The remaining instruction budget; `None` for no limit.
     left: Option<u64>,
     /// The interpreter's memory at the last check, in bytes.
@@ -214,16 +216,14 @@ impl Prelude {
             loading: keep(c"loading"),
         };
 
-        // These are not marked as lasting: Luau would bind KEYS and ARGV when it loads a script.
         stack.push_kept(&made.eval_globals);
         stack.set_frozen(true);
-        made.fill(stack, &made.function_own, true).map_err(Fault::into_text)?;
+        made.fill(stack, &made.function_own).map_err(Fault::into_text)?;
         Ok(made)
     }
 
-    /// Fills the libraries' globals with `contents`. With `lasting`, newly compiled code may assume
-    /// that they do not change.
-    fn fill(&self, stack: &mut Stack<'_>, contents: &Handle, lasting: bool) -> Native<()> {
+    /// Fills the libraries' globals with `contents`.
+    fn fill(&self, stack: &mut Stack<'_>, contents: &Handle) -> Native<()> {
         stack.push_kept(contents);
         let contents = stack.pin().as_table().ok_or("the prelude has made no globals")?;
         stack.push_kept(&self.function_globals);
@@ -238,7 +238,6 @@ impl Prelude {
             Ok(())
         })?;
         stack.set_frozen(true);
-        stack.set_lasting(lasting);
         Ok(())
     }
 
@@ -275,14 +274,14 @@ impl<H: Host> std::fmt::Debug for Vm<H> {
 }
 
 impl<H: Host> Vm<H> {
-    /// Creates an interpreter and loads its built-in libraries.
-    pub fn new(constants: &Constants) -> Result<Self, String> {
+    /// Creates an interpreter and loads its built-in libraries. `state` is that of the server.
+    pub fn new(constants: &Constants, state: Arc<State>) -> Result<Self, String> {
         let shared = Rc::new(RefCell::new(Shared {
             host: None,
             out: Output::default(),
             protocol: Protocol::Resp2,
             compat: constants.compat,
-            random: Random::unseeded(),
+            state: View::new(state),
             left: None,
             used: 0,
             ended: None,
@@ -312,6 +311,11 @@ impl<H: Host> Vm<H> {
             inherited: 0,
             used_after_gc: Cell::new(0),
         })
+    }
+
+    /// The server that this interpreter emulates.
+    pub fn compat(&self) -> Compat {
+        self.compat
     }
 
     /// Sets the memory and instruction limits for scripts.
@@ -417,7 +421,7 @@ impl<H: Host> Vm<H> {
         let functions = stack.pin();
         stack.push_kept(loading);
         stack.add_field(c"functions", functions);
-        self.prelude.fill(stack, load_own, false)?;
+        self.prelude.fill(stack, load_own)?;
         stack.push_kept(handler);
         let handler = stack.pin();
         stack.push_kept(chunk);
@@ -427,7 +431,7 @@ impl<H: Host> Vm<H> {
         let result = stack.pin();
         self.limit_memory(usize::MAX);
 
-        self.prelude.fill(stack, function_own, true)?;
+        self.prelude.fill(stack, function_own)?;
         stack.push_kept(loading);
         stack.add_field(c"functions", Value::Nil);
         let Some(functions) = functions.as_table().filter(|_| has_succeeded) else {
@@ -477,6 +481,7 @@ impl<H: Host> Vm<H> {
         let instructions = (self.limits.instructions > 0).then_some(self.limits.instructions);
         let over = "ERR Script used more than script-instruction-limit instructions";
         self.begin(Some(host), instructions, over);
+        self.shared.borrow_mut().state.begin(entry);
 
         let start = reply.len();
         let result = self.protect(|stack| {
@@ -490,6 +495,11 @@ impl<H: Host> Vm<H> {
                 Ok(self.failure(stack, value, name))
             }
         });
+
+        // A preempted script runs again, and must then find the same state.
+        if !token::must_restart() {
+            self.shared.borrow_mut().state.publish(entry);
+        }
 
         let (host, ended) = self.end();
         let done = match (ended, result) {

@@ -90,7 +90,9 @@ pub(crate) fn with<R, E: From<ReplyError>>(
 ) -> std::result::Result<R, E> {
     let kept = LOCAL.with(|local| local.borrow_mut().take());
     let current = kept.filter(|local| {
-        std::ptr::eq(local.engine, cx.engine) && local.epoch == cx.engine.scripts.epoch()
+        std::ptr::eq(local.engine, cx.engine)
+            && local.epoch == cx.engine.scripts.epoch()
+            && local.vm.compat() == cx.runtime().settings.compat
     });
     let mut local = match current {
         Some(local) => local,
@@ -143,7 +145,7 @@ impl Local {
             server_version: version::OCHRE,
             compat: cx.runtime().settings.compat,
         };
-        let vm = Vm::new(&constants)
+        let vm = Vm::new(&constants, Arc::clone(&cx.engine.scripts.state))
             .map_err(|text| ReplyError::new(format!("ERR no Lua interpreter: {text}")))?;
         Ok(Self {
             engine: cx.engine,

@@ -55,7 +55,7 @@ const CONSTANTS: Constants = Constants {
 };
 
 fn vm() -> Vm<Fake> {
-    Vm::new(&CONSTANTS).unwrap()
+    Vm::new(&CONSTANTS, std::sync::Arc::default()).unwrap()
 }
 
 /// The reply of a script as text, or `!` and its error.

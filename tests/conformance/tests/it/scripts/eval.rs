@@ -5,7 +5,8 @@ use std::time::Duration;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
 use ochre_testkit::{NO_PASSWORD, Server, Value};
 
-use crate::{at_once, redis_pair};
+use super::redis_pair;
+use crate::at_once;
 
 /// Data that the scripts below read.
 fn prepare(pair: &mut Pair) {

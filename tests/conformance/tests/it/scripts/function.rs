@@ -4,7 +4,7 @@ use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Server, Value};
 
-use crate::redis_pair;
+use super::redis_pair;
 use crate::replication::replica::{follow, ochre, same};
 use crate::support::{debug_server, reply_text};
 

@@ -11,7 +11,7 @@ use ochre_base::rng::Rng;
 use ochre_testkit::line::show;
 use ochre_testkit::oracle::Pair;
 
-use crate::{REDIS, redis_pair};
+use super::{real_redis_pair, redis_pair};
 
 const PARAMETERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -122,7 +122,7 @@ fn generated_calls_match_redis() {
 #[test]
 #[ignore = "needs a peer: cargo xtask ci peers"]
 fn many_generated_calls_match_redis() {
-    compare(Pair::start(&REDIS, &[]), 1000);
+    compare(real_redis_pair(), 1000);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use ochre_testkit::line::show;
 use ochre_testkit::oracle::Pair;
 
 use super::libraries::{pick, read};
-use crate::{REDIS, redis_pair};
+use super::{real_redis_pair, redis_pair};
 
 fn programs() -> Vec<String> {
     let decode =
@@ -24,6 +24,38 @@ fn programs_give_the_results_and_errors_of_redis() {
     let mut pair = redis_pair(&[]);
     for program in programs() {
         pair.run(&["EVAL", &program, "0"], &[]);
+    }
+    pair.finish();
+}
+
+/// Luau's compiler would change each of these results.
+#[test]
+fn no_result_depends_on_an_assumption_of_the_optimizer() {
+    let start = "local function set(a, b) for _, it in ipairs({a, b}) do rawset(it, 'n', 2) end end
+        local o = setmetatable({}, {__add = set, __mul = set, __concat = set, __index = set})
+        local t = {n = 1}";
+    let mut pair = redis_pair(&[]);
+
+    for code in [
+        "local _ = o + t return t.n",
+        "local _ = t * o return t['n']",
+        "local _ = o .. t return t.n",
+        "local _ = o[t] return t.n",
+        "local function get() return t.n end local _ = o + (t) return get()",
+        "local _ = o + t if t.n == 1 then return 'old' end return 'new'",
+        "local a, b = 1 local function get() return a end a, b = 2, get() return {a, b}",
+        "local a, b, c = 1 local function get() return a, 3 end a, b, c = 2, get() return {a, b, c}",
+        "local a, b, c = 1 a, b, c = 2, (function(...) return a, arg.n end)(0) return {a, b, c}",
+        "local a local function change() a = 1 end a = 2, change() return a",
+        "local x = -math.huge return tostring(x ^ 0.5)",
+        "local x = tonumber('1.3') return string.format('%.17g %.17g', x ^ 3, (x + 1) ^ 3)",
+        "local function new() return function() end end return tostring(new() == new())",
+    ] {
+        let code = format!("{start} {code}");
+        let library = format!("#!lua name=l\nredis.register_function('f', function() {code} end)");
+        pair.run(&["EVAL", &code, "0"], &[]);
+        pair.run(&["FUNCTION", "LOAD", "REPLACE", &library], &[]);
+        pair.run(&["FCALL", "f", "0"], &[]);
     }
     pair.finish();
 }
@@ -57,7 +89,7 @@ fn changed_programs_get_the_syntax_errors_of_redis() {
 #[test]
 #[ignore = "needs a peer: cargo xtask ci peers"]
 fn many_changed_programs_get_the_syntax_errors_of_redis() {
-    compare_changed_programs(Pair::start(&REDIS, &[]), 30_000);
+    compare_changed_programs(real_redis_pair(), 30_000);
 }
 
 #[test]
@@ -121,7 +153,7 @@ fn a_comment_does_not_change_the_compilers_options() {
     assert!(reply.contains("user_script:3: x"), "{reply}");
 }
 
-/// Luau's compiler would walk each path through these functions.
+/// Luau's optimizer would walk each path through these functions.
 #[test]
 fn functions_that_call_each_other_compile_in_linear_time() {
     let server = Server::ochre(&[]);
