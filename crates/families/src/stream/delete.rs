@@ -135,7 +135,7 @@ fn trimmed(call: &Preview<'_>) -> Option<usize> {
     let trim = Options::parse(call.args, false, call.limits).ok()?.trim?;
     match trim.bound {
         // The trim may pass any number of entries that a group still needs.
-        Bound::Count(_) if trim.references == References::Respect => None,
+        Bound::Count(kept) if trim.references == References::Respect && stream.len() > kept => None,
         Bound::Count(kept) => Some(stream.len().saturating_sub(kept) as usize),
         Bound::From(first) => {
             let older = stream.iter().take_while(|entry| entry.id < first);

@@ -174,7 +174,7 @@ fn in_full(reply: &mut Reply<'_>, stream: &Stream, max: usize, shows_nacked: boo
 
         all_pending(reply, group, max);
         reply.bulk("consumers");
-        reply.array(group.consumers().len());
+        reply.array(group.consumer_count());
         for (_, consumer) in group.consumers() {
             consumer_in_full(reply, group, consumer, max);
         }
@@ -226,7 +226,7 @@ fn groups(ctx: &mut Ctx<'_>) -> Result {
         reply.map(6);
         reply.bulk("name");
         reply.bulk(name);
-        number(reply, "consumers", group.consumers().len() as i64);
+        number(reply, "consumers", group.consumer_count() as i64);
         number(reply, "pending", group.pending_count() as i64);
         stream_id(reply, "last-delivered-id", group.last_id);
         known_number(reply, "entries-read", group.entries_read);
@@ -242,7 +242,7 @@ fn consumers(ctx: &mut Ctx<'_>) -> Result {
     let stream = read(&mut ctx.data, key)?.ok_or(NO_SUCH_KEY)?;
     let group = stream.group(name).ok_or_else(|| no_group_for_key(key.name, name))?;
     let reply = &mut ctx.reply;
-    reply.array(group.consumers().len());
+    reply.array(group.consumer_count());
     for (_, consumer) in group.consumers() {
         let since = |ms: i64| if ms < 0 { -1 } else { now_ms.saturating_sub(ms).max(0) };
         reply.map(4);

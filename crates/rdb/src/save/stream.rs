@@ -101,7 +101,7 @@ fn put_group(out: &mut Vec<u8>, group: &Group, dialect: &Dialect) {
     }
     let placeholder = group.find(PLACEHOLDER_CONSUMER);
     let adds_one = placeholder.is_none() && !ownerless.is_empty();
-    put_len(out, (group.consumers().len() + usize::from(adds_one)) as u64);
+    put_len(out, (group.consumer_count() + usize::from(adds_one)) as u64);
     if adds_one {
         put_consumer(out, PLACEHOLDER_CONSUMER, ConsumerTimes::NEVER, &ownerless, dialect);
     }

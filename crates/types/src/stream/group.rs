@@ -10,7 +10,8 @@
 //!
 //! Invariants: an id is in a consumer's set exactly when the pending entry names it as owner, and
 //! in `by_time`, if that index exists, with its time. An entry may remain pending after its removal
-//! from the stream. All operations are O(log n) in pending entries and consumers.
+//! from the stream. All operations are O(log n) in pending entries and consumers. Counts and sizes
+//! are O(1), because monitoring asks for them often.
 //!
 //! Source: Redis 7.2, "Streams", consumer groups; Redis 8.8 for entries without owner (XNACK).
 
@@ -71,6 +72,69 @@ impl Consumer {
     pub fn pending_from(&self, start: StreamId) -> impl Iterator<Item = StreamId> + '_ {
         self.pending.range(start..=StreamId::MAX).map(|(id, ())| id)
     }
+
+    /// Heap bytes of the pending IDs and of both copies of the name.
+    fn heap_bytes(&self) -> usize {
+        2 * self.name.len() + self.pending.heap_bytes()
+    }
+}
+
+/// The consumers of a group by ID. A removed consumer's ID is used again.
+#[derive(Debug, Default)]
+struct Slab {
+    slots: Vec<Option<Consumer>>,
+    /// The IDs of the empty slots.
+    vacancies: Vec<ConsumerId>,
+    /// The sum of [`Consumer::heap_bytes`].
+    owned_bytes: usize,
+}
+
+impl Clone for Slab {
+    fn clone(&self) -> Self {
+        // A copy has no spare capacity, so its size differs.
+        let slots = self.slots.clone();
+        let owned_bytes = slots.iter().flatten().map(Consumer::heap_bytes).sum();
+        Self { slots, vacancies: self.vacancies.clone(), owned_bytes }
+    }
+}
+
+impl Slab {
+    fn insert(&mut self, consumer: Consumer) -> ConsumerId {
+        let id = self.vacancies.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            ConsumerId(self.slots.len() as u32 - 1)
+        });
+
+        self.owned_bytes += consumer.heap_bytes();
+        self.slots[id.0 as usize] = Some(consumer);
+        id
+    }
+
+    fn remove(&mut self, id: ConsumerId) -> Option<Consumer> {
+        let consumer = self.slots.get_mut(id.0 as usize)?.take()?;
+        self.owned_bytes -= consumer.heap_bytes();
+        self.vacancies.push(id);
+        Some(consumer)
+    }
+
+    /// Changes the pending IDs of an entry's owner, if it has one.
+    fn edit_pending<R>(
+        &mut self,
+        owner: Option<ConsumerId>,
+        change: impl FnOnce(&mut IdMap<()>) -> R,
+    ) {
+        if let Some(Some(consumer)) = owner.and_then(|id| self.slots.get_mut(id.0 as usize)) {
+            self.owned_bytes -= consumer.pending.heap_bytes();
+            change(&mut consumer.pending);
+            self.owned_bytes += consumer.pending.heap_bytes();
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.slots.capacity() * size_of::<Option<Consumer>>()
+            + self.vacancies.capacity() * size_of::<ConsumerId>()
+            + self.owned_bytes
+    }
 }
 
 /// A consumer group with its consumers and pending entries.
@@ -81,7 +145,7 @@ pub struct Group {
     /// Logical number of entries read up to `last_id`; `None` if unknown.
     pub entries_read: Option<i64>,
     pending: IdMap<Pending>,
-    consumers: Vec<Option<Consumer>>,
+    consumers: Slab,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
     by_time: Option<BTreeSet<(i64, StreamId)>>,
     pub(super) capture: Capture<PendingById>,
@@ -100,12 +164,12 @@ impl Group {
 
     /// Looks up a consumer by ID.
     pub fn consumer(&self, id: ConsumerId) -> Option<&Consumer> {
-        self.consumers.get(id.0 as usize)?.as_ref()
+        self.consumers.slots.get(id.0 as usize)?.as_ref()
     }
 
     /// Mutably borrows the consumer with this ID.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
-        self.consumers.get_mut(id.0 as usize)?.as_mut()
+        self.consumers.slots.get_mut(id.0 as usize)?.as_mut()
     }
 
     /// Creates a consumer unless it exists. Returns its ID and whether it is new.
@@ -113,23 +177,10 @@ impl Group {
         if let Some(id) = self.find(name) {
             return (id, false);
         }
-        let consumer =
-            Some(Consumer { name: name.into(), seen_ms, active_ms: -1, pending: IdMap::default() });
-        // Vacancies are rare, because consumers are only removed explicitly, one at a time.
-        let has_vacancy = self.consumers.len() > self.names.len();
-        let vacancy =
-            if has_vacancy { self.consumers.iter().position(Option::is_none) } else { None };
-        let at = match vacancy {
-            Some(hole) => {
-                self.consumers[hole] = consumer;
-                hole
-            }
-            None => {
-                self.consumers.push(consumer);
-                self.consumers.len() - 1
-            }
-        };
-        let id = ConsumerId(at as u32);
+
+        let pending = IdMap::default();
+        let consumer = Consumer { name: name.into(), seen_ms, active_ms: -1, pending };
+        let id = self.consumers.insert(consumer);
         self.names.insert(name.into(), id);
         (id, true)
     }
@@ -137,7 +188,7 @@ impl Group {
     /// Removes a consumer and its pending entries. Returns their count.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
-        let consumer = self.consumers.get_mut(id.0 as usize)?.take()?;
+        let consumer = self.consumers.remove(id)?;
         for entry in consumer.pending_from(StreamId::MIN) {
             let Some(old) = self.pending.remove(entry) else { continue };
             if let Some(capture) = &mut self.capture.0 {
@@ -151,10 +202,14 @@ impl Group {
     }
 
     /// Consumers in the order of their names.
-    pub fn consumers(&self) -> impl ExactSizeIterator<Item = (ConsumerId, &Consumer)> {
+    pub fn consumers(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
         // Every ID in `names` refers to an existing consumer.
-        let known = self.names.values().filter_map(|&id| Some((id, self.consumer(id)?)));
-        known.collect::<Vec<_>>().into_iter()
+        self.names.values().filter_map(|&id| Some((id, self.consumer(id)?)))
+    }
+
+    /// Number of consumers.
+    pub fn consumer_count(&self) -> usize {
+        self.names.len()
     }
 
     /// Number of pending entries.
@@ -183,12 +238,8 @@ impl Group {
         }
         let old_owner = old.and_then(|old| old.owner);
         if old_owner != now.owner {
-            if let Some(consumer) = old_owner.and_then(|owner| self.consumer_mut(owner)) {
-                consumer.pending.remove(id);
-            }
-            if let Some(consumer) = now.owner.and_then(|owner| self.consumer_mut(owner)) {
-                consumer.pending.insert(id, ());
-            }
+            self.consumers.edit_pending(old_owner, |ids| ids.remove(id));
+            self.consumers.edit_pending(now.owner, |ids| ids.insert(id, ()));
         }
         if let Some(times) = &mut self.by_time {
             if let Some(old) = old {
@@ -204,9 +255,7 @@ impl Group {
         if let Some(capture) = &mut self.capture.0 {
             capture.keep(id, Some(old));
         }
-        if let Some(consumer) = old.owner.and_then(|owner| self.consumer_mut(owner)) {
-            consumer.pending.remove(id);
-        }
+        self.consumers.edit_pending(old.owner, |ids| ids.remove(id));
         if let Some(times) = &mut self.by_time {
             times.remove(&(old.delivered_ms, id));
         }
@@ -236,13 +285,42 @@ impl Group {
         id > self.last_id || self.pending.get(id).is_some()
     }
 
-    /// An estimate of the heap bytes held. O(consumers).
+    /// An estimate of the heap bytes held. O(1).
     pub fn heap_bytes(&self) -> usize {
-        let owned = |c: &Consumer| 2 * c.name.len() + c.pending.heap_bytes();
         self.pending.heap_bytes()
             + map_bytes::<(i64, StreamId)>(self.by_time.as_ref().map_or(0, BTreeSet::len))
             + map_bytes::<(Box<[u8]>, ConsumerId)>(self.names.len())
-            + self.consumers.capacity() * size_of::<Option<Consumer>>()
-            + self.consumers.iter().flatten().map(owned).sum::<usize>()
+            + self.consumers.heap_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ochre_base::rng::Rng;
+
+    use super::*;
+
+    #[test]
+    fn the_counted_size_of_the_consumers_is_exact() {
+        let mut group = Group::default();
+        let mut rng = Rng::new(1);
+        for _ in 0..5000 {
+            let name = vec![b'c'; rng.below(6) as usize];
+            let id = StreamId::new(rng.below(300), 0);
+            match rng.below(100) {
+                0 => group = group.clone(),
+                1..3 => _ = group.remove_consumer(&name),
+                3..30 => _ = group.acknowledge(id),
+                n => {
+                    let owner = (n > 35).then(|| group.add_consumer(&name, 0).0);
+                    group.set_pending(id, Pending { delivered_ms: 0, deliveries: 1, owner });
+                }
+            }
+
+            let slab = &group.consumers;
+            assert_eq!(slab.owned_bytes, group.consumers().map(|(_, it)| it.heap_bytes()).sum());
+            assert_eq!(slab.slots.len(), group.consumer_count() + slab.vacancies.len());
+            assert!(slab.slots.len() <= 6);
+        }
     }
 }

@@ -29,6 +29,10 @@ pub struct Idempotence {
     /// Number of duplicate messages rejected.
     pub duplicates: u64,
     producers: BTreeMap<Box<[u8]>, Producer>,
+    /// The message IDs of all producers.
+    message_count: usize,
+    /// The lengths of all message IDs and of the producers' names.
+    text_bytes: usize,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -45,6 +49,8 @@ impl Default for Idempotence {
             added: 0,
             duplicates: 0,
             producers: BTreeMap::new(),
+            message_count: 0,
+            text_bytes: 0,
         }
     }
 }
@@ -55,6 +61,8 @@ impl Idempotence {
         self.duration_s = duration_s.unwrap_or(self.duration_s);
         self.max_count = max_count.unwrap_or(self.max_count);
         self.producers.clear();
+        self.message_count = 0;
+        self.text_bytes = 0;
     }
 
     /// The entry ID of a producer's message; `None` if it is unknown or expired at `now_ms`.
@@ -73,24 +81,35 @@ impl Idempotence {
         let kept_ms = u64::from(self.duration_s) * 1000;
         let max_count = self.max_count as usize;
         let known = self.producers.entry(producer.into()).or_default();
+        if known.order.is_empty() {
+            self.text_bytes += producer.len();
+        }
+
         let message: Arc<[u8]> = message.into();
         if known.entries.insert(Arc::clone(&message), id).is_some() {
             known.order.retain(|other| *other != message);
+        } else {
+            self.message_count += 1;
+            self.text_bytes += message.len();
         }
         known.order.push_back(message);
         self.added += 1;
+
         let now_ms = now_ms.max(0) as u64;
         while let Some(oldest) = known.order.front() {
             let at = known.entries.get(oldest).map_or(0, |id| id.ms);
             if known.order.len() <= max_count && at.saturating_add(kept_ms) >= now_ms {
                 break;
             }
+            self.message_count -= 1;
+            self.text_bytes -= oldest.len();
             known.entries.remove(oldest);
             known.order.pop_front();
         }
 
         if known.order.is_empty() {
             self.producers.remove(producer);
+            self.text_bytes -= producer.len();
         }
     }
 
@@ -101,7 +120,7 @@ impl Idempotence {
 
     /// Number of message IDs currently stored.
     pub fn message_count(&self) -> usize {
-        self.producers.values().map(|producer| producer.order.len()).sum()
+        self.message_count
     }
 
     /// Iterates over (producer, message ID, entry ID), by producer and then in recording order.
@@ -112,12 +131,9 @@ impl Idempotence {
         })
     }
 
-    /// An estimate of the heap bytes held.
+    /// An estimate of the heap bytes held. O(1).
     pub fn heap_bytes(&self) -> usize {
-        let of = |producer: &Producer| {
-            producer.order.iter().map(|message| message.len() + 72).sum::<usize>()
-        };
-        self.producers.iter().map(|(name, producer)| name.len() + 96 + of(producer)).sum()
+        self.text_bytes + 96 * self.producers.len() + 72 * self.message_count
     }
 }
 
@@ -159,6 +175,9 @@ mod tests {
         assert_eq!((seen.producer_count(), seen.message_count(), seen.added), (1, 2, 3));
         seen.record(b"p", b"d", StreamId::new(50_000, 0), 50_000);
         assert_eq!(seen.iter().count(), 1);
+        seen.record(b"p", b"d", StreamId::new(50_001, 0), 50_001);
+        seen.record(b"late", b"e", StreamId::new(1, 0), 50_001);
+        assert_eq!((seen.message_count(), seen.text_bytes), (1, 2));
         seen.configure(None, Some(5));
         assert_eq!((seen.producer_count(), seen.duration_s), (0, 10));
     }

@@ -332,7 +332,7 @@ impl Stream {
         }
     }
 
-    /// Heap bytes held, this structure included.
+    /// Heap bytes held, this structure included. O(groups).
     pub fn heap_bytes(&self) -> usize {
         let blocks = map_bytes::<(StreamId, Block)>(self.blocks.len()) + self.blocks.bytes();
         let groups = map_bytes::<(Box<[u8]>, Group)>(self.groups.len())
@@ -349,8 +349,10 @@ impl Stream {
 
     /// Approximate number of allocations freed on drop.
     pub fn free_effort(&self) -> usize {
-        let pending: usize = self.groups.values().map(|group| group.pending_count() / 8 + 1).sum();
-        self.blocks.len() + pending + 1
+        let of_group = |group: &Group| group.pending_count() / 8 + group.consumer_count() + 1;
+        let groups: usize = self.groups.values().map(of_group).sum();
+        let messages = self.idempotence().map_or(0, Idempotence::message_count);
+        self.blocks.len() + groups + messages + 1
     }
 }
 

@@ -237,6 +237,11 @@ impl Stream {
         while !self.is_within(trim.bound)
             && let Some((&master, block)) = self.blocks.range(from..).next()
         {
+            // A group that has yet to read this block needs all later ones, too.
+            if self.groups.values().any(|group| group.last_id < master) {
+                break;
+            }
+
             let over = trim.limit > 0 && trimmed.count + block.live() as u64 > trim.limit;
             let whole = self.can_trim_block(block, trim.bound);
             if trim.approximate && (over || !whole) {
