@@ -124,6 +124,7 @@ pub fn empty(engine: &'static Engine, lazy_free: &LazyFree, now: Now, lazy: bool
         }
 
         engine.shards.compression.note_flush();
+        engine.loading.note_replacement();
         engine.primary_link.forget_data();
         engine.primary_link.end_divergence();
 
@@ -174,6 +175,7 @@ pub fn exchange(
         engine.scripts.clear_libraries();
         engine.services.clear();
         history::adopt(engine, position);
+        engine.loading.note_replacement();
         engine.primary_link.end_divergence();
     }
 

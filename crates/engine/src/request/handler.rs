@@ -92,7 +92,8 @@ pub(crate) fn run_data(
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
     // The primary does not know the keys of a writable replica, so the replica expires them.
     if worker.follows && !worker.is_replaying() && call.row.spec.flags.contains(Flags::WRITE) {
-        worker.own_keys.remember(worker.role_version, locked, call.keys);
+        worker.own_keys.follow(engine.loading.data_version());
+        worker.own_keys.remember(locked, call.keys);
     }
     if session.tracking.is_some() && call.row.spec.flags.contains(Flags::READONLY) {
         tracking::remember(worker, session, locked, call.keys);

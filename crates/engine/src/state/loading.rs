@@ -22,6 +22,8 @@ pub struct Loading {
     loaded_bytes: AtomicU64,
     /// Memory usage recorded in the file, in bytes; 0 if absent.
     used_memory: AtomicU64,
+    /// See [`Loading::data_version`].
+    data_version: AtomicU64,
 }
 
 /// The progress of loading.
@@ -69,6 +71,16 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Loading {
+    /// The number of times that all data was replaced for a load. It is constant under a shard's lock.
+    pub(crate) fn data_version(&self) -> u64 {
+        self.data_version.load(Ordering::Relaxed)
+    }
+
+    /// Counts such a replacement. The caller holds all shards.
+    pub(crate) fn note_replacement(&self) {
+        self.data_version.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Whether data is being loaded.
     #[inline]
     pub fn is_on(&self) -> bool {

@@ -206,7 +206,8 @@ impl Maintenance {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
         if engine.debug.active_expire.load(Ordering::Relaxed) && !paused {
-            ochre_engine::maintenance::own_keys::expire(engine, worker);
+            let out_of_time = || clock.ticks_ns() - now_ns >= STEP_NS;
+            self.more |= ochre_engine::maintenance::own_keys::expire(engine, worker, out_of_time);
         }
 
         if over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting) {

@@ -121,6 +121,58 @@ fn a_writable_replica_expires_its_own_keys() {
     assert_eq!(b.integer("TTL primarys"), -1);
 }
 
+#[test]
+fn a_writable_replica_leaves_the_keys_of_a_new_primary_to_it() {
+    simulate!();
+    let primaries = [ochre(&[]), ochre(&[])];
+    let replica = ochre(&["--replica-read-only", "no"]);
+    let mut client = replica.client();
+    follow(&mut client, &primaries[0]);
+    await_link(&mut client);
+    client.line("SET shared own EX 3600");
+
+    let mut second = primaries[1].client();
+    second.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    second.line("SET shared theirs EX 20");
+    follow(&mut client, &primaries[1]);
+    wait_until("it has the key", || client.shown("GET shared").contains("theirs"));
+
+    ochre_testkit::time::sleep(std::time::Duration::from_secs(25));
+    assert_eq!(client.integer("DBSIZE"), 1);
+}
+
+/// Lets `count` keys of a writable replica expire, beside a fifth as many that stay.
+fn expire_own_keys(count: usize) {
+    let primary = ochre(&[]);
+    let replica = ochre(&["--replica-read-only", "no", "--busy-reply-threshold", "0"]);
+    let mut client = replica.client();
+    follow(&mut client, &primary);
+    await_link(&mut client);
+
+    let fill = "for n = 1, ARGV[2] do redis.call('SET', ARGV[1] .. n, 1, 'PX', ARGV[3]) end";
+    client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    client.cmd(&["EVAL", fill, "0", "lasting", &(count / 5).to_string(), "1000000"]);
+    client.cmd(&["EVAL", fill, "0", "short", &count.to_string(), "1"]);
+    let all = (count + count / 5).to_string();
+    wait_until("all are tracked", || client.info("stats", "slave_expires_tracked_keys") == all);
+
+    // At 32 keys for each tick, this would take minutes.
+    client.line("CONFIG SET hz 1");
+    client.line("DEBUG SET-ACTIVE-EXPIRE 1");
+    wait_until("nearly all have expired", || (client.integer("DBSIZE") as usize) < count / 4);
+}
+
+#[test]
+fn a_writable_replica_expires_many_keys_at_once() {
+    expire_own_keys(10_000);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_writable_replica_expires_more_than_100_000_keys() {
+    expire_own_keys(150_000);
+}
+
 /// A handshake with a silent primary is reported, and aborted after `repl-timeout`.
 #[test]
 fn a_handshake_without_answers_is_given_up() {
