@@ -268,7 +268,10 @@ mod tests {
             assert!(back == content, "{name}");
         }
         std::fs::write(dir.0.join("deep/er/foreign.rdb"), "x").unwrap();
-        std::fs::write(dir.0.join(format!("deep/er/{}.tmp", names[0])), "x").unwrap();
+        let leftover = dir.0.join(format!("deep/er/{}-ochre-0123456789abcdef-0.tmp", names[0]));
+        let operators_copy = dir.0.join(format!("deep/er/{}.tmp", names[0]));
+        std::fs::write(&leftover, "x").unwrap();
+        std::fs::write(&operators_copy, "x").unwrap();
         std::fs::create_dir(dir.0.join("deep/er/directory")).unwrap();
         let found = destination.list().unwrap();
         let times: Vec<i64> = found.iter().map(|found| found.at_s).collect();
@@ -280,7 +283,7 @@ mod tests {
         assert!(destination.read_itself().unwrap().is_none());
 
         destination.send(&dir.0.join("deep/er/foreign.rdb"), &names[2]).unwrap();
-        assert!(!dir.0.join(format!("deep/er/{}.tmp", names[0])).exists());
+        assert!(!leftover.exists() && operators_copy.exists());
 
         let itself = Destination::open(&destination.url_of(&names[1]), &GO_ON).unwrap();
         assert_eq!(itself.read_itself().unwrap().unwrap().size(), 2 * PART_BYTES);
@@ -320,7 +323,8 @@ mod tests {
         let backups = dir.0.join("backups");
         std::fs::write(&file, "content").unwrap();
         // Stop as soon as the temporary file exists.
-        let stop = || backups.join("a.tmp").exists();
+        let is_temporary = |file: std::fs::DirEntry| file.file_name().as_encoded_bytes()[0] == b'a';
+        let stop = || std::fs::read_dir(&backups).into_iter().flatten().flatten().any(is_temporary);
         let destination =
             Destination::open(&format!("file://{}", backups.display()), &stop).unwrap();
         assert!(matches!(destination.send(&file, "a"), Err(Error::Stopped)));

@@ -1,6 +1,6 @@
 //! Backups in a local directory (`file:///dir`), which the first backup creates.
 //!
-//! A backup is written to `<name>.tmp`, fsynced and renamed; then the directory is fsynced. A failure
+//! A backup is written to a temporary file, fsynced and renamed; then the directory is fsynced. A failure
 //! removes the temporary file. One that a crash leaves is never listed, and the next backup removes it.
 //!
 //! **Stopping.** Shutdown is checked before each operation and each part. A system call that blocks
@@ -11,7 +11,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use ochre_disk::{self as disk, File, Metadata, Temporary};
+use ochre_disk::{self as disk, File, Marked, Metadata, Temporary};
 use ochre_rdb::checksum::Crc64;
 
 use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, UrlError, next_part};
@@ -68,10 +68,9 @@ impl Directory<'_> {
     fn remove_leftovers(&self) -> io::Result<()> {
         for name in disk::list(&self.path)? {
             let path = self.path.join(&name);
-            let final_name = name.to_str().and_then(|name| name.strip_suffix(".tmp"));
-            if final_name.and_then(crate::name::time_of).is_some()
-                && File::open(&path)?.try_lock()?
-            {
+            let marked = name.to_str().and_then(Marked::parse);
+            let final_name = marked.as_ref().and_then(|name| name.plain.strip_suffix(".tmp"));
+            if final_name.and_then(crate::name::time_of).is_some() && !File::is_locked(&path)? {
                 disk::remove(&path)?;
             }
         }
@@ -116,7 +115,7 @@ impl Store for Directory<'_> {
             disk::create_directory(&self.path)?;
             // A leftover that stays only takes space, and must not prevent the backup.
             drop(self.remove_leftovers());
-            Temporary::create(&path.with_added_extension("tmp"))
+            Temporary::beside(path)
         })?;
         let mut bytes = 0;
         let mut sum = Crc64::default();

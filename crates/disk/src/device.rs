@@ -55,8 +55,9 @@ pub trait Handle: Debug + Send + Sync {
     /// Locks the file until the handle is dropped. Returns false if another handle has the lock.
     fn try_lock(&self) -> io::Result<bool>;
 
-    /// Releases the lock, if this handle has it.
-    fn unlock(&self) {}
+    /// Turns this handle's lock, if it has one, into a shared lock. That admits readers, and still
+    /// makes [`Handle::try_lock`] fail for others.
+    fn share_lock(&self) {}
 }
 
 /// The purpose for which a file is opened.

@@ -35,6 +35,18 @@ impl File {
         Self::with(path, Access::Read)
     }
 
+    /// Whether a process has locked the file at `path`.
+    pub fn is_locked(path: &Path) -> io::Result<bool> {
+        // NFS gives an exclusive lock only to a writer.
+        let as_writer = |_| Self::with(path, Access::Overwrite)?.try_lock();
+        Ok(!Self::open(path)?.try_lock().or_else(as_writer)?)
+    }
+
+    /// Creates a file for writing. Fails if the name is in use. The name is not durable.
+    pub fn create_new(path: &Path) -> io::Result<Self> {
+        Self::with(path, Access::Create(None))
+    }
+
     /// Opens a file for appending, and creates it if it is missing. Its name is then durable.
     pub fn create_log(path: &Path) -> io::Result<Self> {
         let file = Self::with(path, Access::Append)?;
@@ -101,8 +113,8 @@ impl File {
         self.handle.try_lock()
     }
 
-    pub(crate) fn unlock(&self) {
-        self.handle.unlock();
+    pub(crate) fn share_lock(&self) {
+        self.handle.share_lock();
     }
 }
 

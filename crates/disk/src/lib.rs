@@ -3,6 +3,7 @@
 //! - [`device`]: the trait `Disk`, which the operating system and the test disk implement;
 //! - [`File`]: an open file;
 //! - [`Replacement`] and [`replace`]: the only way to replace a file;
+//! - [`Marked`]: the name of a temporary file;
 //! - the other functions: names and directories;
 //! - [`testing`]: a disk that loses power and fails.
 //!
@@ -17,6 +18,7 @@
 
 pub mod device;
 mod file;
+mod mark;
 mod names;
 mod replacement;
 mod system;
@@ -24,6 +26,7 @@ pub mod testing;
 
 pub use device::{Metadata, Space};
 pub use file::{File, read, read_text};
+pub use mark::Marked;
 pub use names::{
     create_directory, link, list, may_exist, metadata, move_file, remove, remove_directory, space,
     sync_directory, unused_name,

@@ -2,12 +2,16 @@
 //!
 //! The types enforce that order. A [`Temporary`] can be written but not renamed. Its sync turns it
 //! into a [`Replacement`], which can be renamed but not written. Dropping either removes the file.
+//!
+//! The file has a mark in its name, and is locked as long as it has that name. So a marked file
+//! without a lock is the leftover of a killed process.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::device::Access;
 use crate::file::File;
+use crate::mark::marked;
 use crate::names::{link, metadata, remove, rename};
 
 /// A new file under a temporary name.
@@ -19,7 +23,7 @@ pub struct Temporary {
 }
 
 impl Temporary {
-    /// Creates an empty file. An older file of that name is removed.
+    /// Creates an empty file. Its name is `path` with a new mark: see [`Temporary::path`].
     pub fn create(path: &Path) -> io::Result<Self> {
         Self::with_mode(path, None)
     }
@@ -30,15 +34,9 @@ impl Temporary {
     }
 
     fn with_mode(path: &Path, mode: Option<u32>) -> io::Result<Self> {
-        let file = match File::with(path, Access::Create(mode)) {
-            // The old file is not truncated: after a power cut it may have its final name too.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                remove(path)?;
-                File::with(path, Access::Create(mode))?
-            }
-            other => other?,
-        };
-        Ok(Self { file, path: path.to_owned(), is_renamed: false })
+        let path = marked(path)?;
+        let file = File::with(&path, Access::Create(mode))?;
+        Ok(Self { file, path, is_renamed: false })
     }
 
     /// The open file, for writing.
@@ -54,8 +52,8 @@ impl Temporary {
     /// Ends the writing, and makes the content durable.
     pub fn finish(self) -> io::Result<Replacement> {
         self.file.sync()?;
-        // On SMB, the lock would keep out those who read the file by its name.
-        self.file.unlock();
+        // On SMB, an exclusive lock would keep out those who read the file by its name.
+        self.file.share_lock();
         Ok(Replacement(self))
     }
 
@@ -121,5 +119,5 @@ pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn name_beside(target: &Path) -> PathBuf {
-    target.with_added_extension(format!("{}.tmp", ochre_os::process::id()))
+    target.with_added_extension("tmp")
 }

@@ -19,7 +19,8 @@ impl Disk for SystemDisk {
             Access::Overwrite => options.write(true),
             Access::Append => options.append(true).create(true),
             Access::Create(mode) => {
-                options.write(true).create_new(true).mode(mode.unwrap_or(0o666))
+                // NFS gives a shared lock only to a reader.
+                options.read(true).write(true).create_new(true).mode(mode.unwrap_or(0o666))
             }
         };
         let file = options.open(path)?;
@@ -140,10 +141,12 @@ impl Handle for SystemFile {
         }
     }
 
-    fn unlock(&self) {
-        if self.is_locked.swap(false, Ordering::Relaxed) {
-            // If this fails, the lock ends with the last descriptor.
+    fn share_lock(&self) {
+        if self.is_locked.load(Ordering::Relaxed) {
+            // SMB would keep the exclusive lock beside the shared one.
             drop(self.file.unlock());
+            // Without a lock, another server's start may remove the file, and the rename then fails.
+            drop(self.file.try_lock_shared());
         }
     }
 }
@@ -151,7 +154,10 @@ impl Handle for SystemFile {
 impl Drop for SystemFile {
     fn drop(&mut self) {
         // A child process shares the descriptor until it calls exec, which would keep the lock.
-        self.unlock();
+        if *self.is_locked.get_mut() {
+            // If this fails, the lock ends with the last descriptor.
+            drop(self.file.unlock());
+        }
     }
 }
 

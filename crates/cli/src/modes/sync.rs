@@ -139,17 +139,23 @@ pub(crate) fn download(target: &Target, path: &Path, functions_only: bool) -> Re
 
 /// Writes a regular file under another name first. A device, a pipe or a link is written directly.
 fn save(path: &Path, write: impl FnOnce(&mut File) -> Result<u64>) -> Result<u64> {
-    let open = |path: &Path| {
-        File::create(path).map_err(|error| {
+    let open = |path: &Path, is_new| {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).create_new(is_new);
+        options.open(path).map_err(|error| {
             anyhow::anyhow!("Error opening '{}': {}", path.display(), reason(&error))
         })
     };
     let existing = fs::symlink_metadata(path).ok();
     if existing.as_ref().is_some_and(|file| !file.is_file()) {
-        return write(&mut open(path)?);
+        return write(&mut open(path, false)?);
     }
-    let partial = path.with_added_extension("partial");
-    let mut file = open(&partial)?;
+    // The file must be new, because it is renamed or removed in the end.
+    let mut partial = path.with_added_extension("partial");
+    while fs::symlink_metadata(&partial).is_ok() {
+        partial.add_extension("partial");
+    }
+    let mut file = open(&partial, true)?;
     if let Some(old) = existing {
         file.set_permissions(old.permissions())?;
     }

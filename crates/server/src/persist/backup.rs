@@ -1,7 +1,7 @@
 //! The backup thread: takes scheduled snapshots, uploads and verifies them, and applies the
 //! retention policy.
 //!
-//! The snapshot is written to `temp-backup-<pid>.rdb` in the working directory, so a slow
+//! The snapshot is written to a temporary file in the working directory, so a slow
 //! destination delays nothing else. It waits for running or scheduled snapshots. The newest backup
 //! is determined by listing the destination: at startup, after a URL change and after each backup.
 //!
@@ -233,7 +233,7 @@ impl BackupTask {
         settings: &BackupSettings,
     ) -> Result<(), BackupError> {
         let dir = self.engine.settings().dir.clone();
-        let path = dir.join(format!("temp-backup-{}.rdb", ochre_os::process::id()));
+        let path = dir.join("temp-backup.rdb");
         let (file, at_s) = self.take(&path)?;
 
         let name = name::of(&self.run_id, at_s);

@@ -1,8 +1,9 @@
 //! Removes the temporary files that killed servers have left: snapshots in `dir`, and new versions
 //! of small files beside those files.
 //!
-//! Several servers may share a directory. So a file stays while the process in its name exists, or
-//! while it is locked. Ochre locks a file that it writes, which also shows in other containers.
+//! **A file is removed only with a proof that it is Ochre's, and that no server uses it**, because
+//! operators and other servers may share the directory. The first proof is the mark in its name
+//! ([`Marked`]). The second is that it has no lock, which also shows in other containers.
 //!
 //! A complete snapshot that was not renamed may be the best copy of the data. It stays until a
 //! current AOF has loaded. A file that the settings name always stays.
@@ -11,20 +12,17 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use ochre_config::Settings;
-use ochre_disk::{self as disk, File};
-use rustix::io::Errno;
-use rustix::process::{Pid, test_kill_process};
+use ochre_disk::{self as disk, File, Marked};
 
 use super::aof::directory::{self, Directory};
 use super::identity;
-use crate::process::{log, reason};
+use crate::process::{log, reason, temporary};
 
-/// The parts of a temporary name before and after its writer's process ID.
-type Pattern<'a> = (&'a str, &'a str);
-
-const SNAPSHOTS: [Pattern<'_>; 2] = [("temp-", ".rdb"), ("temp-backup-", ".rdb")];
-const OTHERS: [Pattern<'_>; 3] =
-    [("temp-rewriteaof-bg-", ".aof"), ("temp-received-", ".rdb"), ("temp-sync-", ".rdb")];
+/// The names of snapshots that may be the best copy of the data, without their marks.
+const SNAPSHOTS: [&str; 2] = ["temp.rdb", "temp-backup.rdb"];
+/// The names of the other temporary data files, without their marks.
+const OTHERS: [&str; 4] =
+    ["temp-rewriteaof.aof", "temp-rewriteaof.rdb", "temp-received.rdb", "temp-sync.rdb"];
 
 /// Removes the leftovers of the data files. Call it before the load. Returns the complete snapshots
 /// that the AOF will make needless.
@@ -42,10 +40,10 @@ pub(crate) fn remove(settings: &Settings) -> Vec<PathBuf> {
 pub(crate) fn remove_beside(target: &Path) {
     let (Some(dir), Some(name)) = (target.parent(), target.file_name()) else { return };
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let before = format!("{}.", name.display());
+    let plain = format!("{}.tmp", name.display());
 
     remove_where(dir, |name, path| {
-        Ok(is_orphan(name, &(&before, ".tmp")) && File::open(path)?.try_lock()?)
+        Ok(Marked::parse(name).is_some_and(|it| it.plain == plain) && !File::is_locked(path)?)
     });
 }
 
@@ -88,20 +86,23 @@ fn is_left_snapshot(
     path: &Path,
     complete: &mut Vec<PathBuf>,
 ) -> io::Result<bool> {
-    let is_orphan = |pattern| is_orphan(name, pattern);
-    let is_snapshot = SNAPSHOTS.iter().any(is_orphan);
-    let is_named =
-        settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name);
-    if is_named || !(is_snapshot || OTHERS.iter().any(is_orphan)) {
+    if settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name) {
         return Ok(false);
     }
 
-    let mut file = File::open(path)?;
-    if !file.try_lock()? {
+    let Some(Marked { plain, .. }) = Marked::parse(name) else {
+        return temporary::is_note(name, path);
+    };
+    let is_snapshot = SNAPSHOTS.contains(&&*plain);
+    if !is_snapshot && !OTHERS.contains(&&*plain) {
         return Ok(false);
     }
 
-    if !is_snapshot || !may_be_complete(&mut file)? {
+    if File::is_locked(path)? {
+        return Ok(false);
+    }
+
+    if !is_snapshot || !may_be_complete(&mut File::open(path)?)? {
         return Ok(true);
     }
 
@@ -111,20 +112,6 @@ fn is_left_snapshot(
         log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
     }
     Ok(false)
-}
-
-/// Whether a name has this pattern, and its writer has ended.
-fn is_orphan(name: &str, (before, after): &Pattern<'_>) -> bool {
-    let id = name.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-    // A date has eight digits, and a process ID at most seven.
-    id.filter(|id| id.len() <= 7).and_then(|id| id.parse().ok()).is_some_and(has_ended)
-}
-
-/// In a container, each start has the ID of the one before.
-fn has_ended(id: u32) -> bool {
-    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
-    id == ochre_os::process::id()
-        || pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH))
 }
 
 /// An RDB file ends with the byte 0xff, and a checksum of eight bytes.

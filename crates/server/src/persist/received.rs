@@ -45,7 +45,7 @@ impl Received {
         bytes: Option<u64>,
         room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
-        let path = dir.join(format!("temp-received-{}.rdb", ochre_os::process::id()));
+        let path = dir.join("temp-received.rdb");
         let temporary = Temporary::create(&path)?;
         let mut received = Self { temporary, unchecked: 0, room };
         received.check_free_space(bytes.unwrap_or(0))?;

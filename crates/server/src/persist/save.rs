@@ -1,6 +1,6 @@
 //! Saving a snapshot: take the cut, scan the keyspace, write the RDB file.
 //!
-//! The file is written beside the old one as `temp-<pid>.rdb`, synced, and renamed over it, so that
+//! The file is written beside the old one under a temporary name, synced, and renamed over it, so that
 //! a complete file always exists. A failure leaves the old one alone. SAVE does this on its
 //! client's loop, while the other loops keep running; BGSAVE uses a background thread.
 
@@ -35,7 +35,7 @@ use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
-use crate::process::{instance, log, reason, unfinished_snapshot};
+use crate::process::{instance, log, reason, temporary, unfinished_snapshot};
 
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
@@ -628,6 +628,9 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
     engine.saves.cancel();
     let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms / 1000);
     log::notice("Saving the final RDB snapshot before exiting.");
+    if instance::owns_process() {
+        temporary::write_note(&engine.settings().dir);
+    }
     save(engine, claim).is_ok() || engine.loading.is_incomplete()
 }
 

@@ -300,7 +300,7 @@ fn reader(requests: &[SyncRequest]) -> Reader {
 
 fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
     let settings = &engine.settings();
-    let path = settings.dir.join(format!("temp-sync-{}.rdb", ochre_os::process::id()));
+    let path = settings.dir.join("temp-sync.rdb");
     let mut start = Start::default();
     let mut at_cut = || start.note(engine, requests);
     let content = requests.first().map(|request| request.wants.content).unwrap_or_default();
@@ -319,7 +319,7 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
     let sent = written.and_then(|temporary| {
         let bytes = temporary.file().metadata()?.bytes;
         // Each replica needs a position of its own. The open files outlive the temporary name.
-        let open = |_| Ok(Form::File { file: Box::new(File::open(&path)?), bytes });
+        let open = |_| Ok(Form::File { file: Box::new(File::open(temporary.path())?), bytes });
         requests.iter().map(open).collect::<io::Result<Vec<Form>>>()
     });
 

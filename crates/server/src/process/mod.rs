@@ -17,6 +17,7 @@ pub(crate) mod private_dir;
 pub(crate) mod signals;
 pub(crate) mod supervise;
 pub(crate) mod syslog;
+pub(crate) mod temporary;
 pub(crate) mod text_file;
 pub(crate) mod title;
 pub(crate) mod usage;
@@ -27,6 +28,8 @@ use std::path::{Path, PathBuf};
 use ochre_engine::version::{OCHRE, REPORTED};
 
 pub(crate) use ochre_net::client::reason;
+
+pub(crate) use self::temporary::unfinished_snapshot;
 
 /// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
 /// the working directory, for core dumps and relative paths.
@@ -41,11 +44,6 @@ pub(crate) fn enter_dir(dir: &Path) -> io::Result<PathBuf> {
         return Err(io::ErrorKind::NotADirectory.into());
     }
     Ok(path)
-}
-
-/// The file in `dir` that this process writes a snapshot to, before it renames it.
-pub(crate) fn unfinished_snapshot(dir: &Path) -> PathBuf {
-    dir.join(format!("temp-{}.rdb", ochre_os::process::id()))
 }
 
 /// Reads a file that describes the system, such as /etc/group. A simulated system has none.

@@ -73,8 +73,7 @@ impl Drop for PrivateDir {
 fn sweep(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
-        let is_named = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
-        if !is_named {
+        if !entry.file_name().to_str().is_some_and(is_own_name) {
             continue;
         }
         let Ok(meta) = entry.metadata() else { continue };
@@ -86,13 +85,18 @@ fn sweep(parent: &Path) {
     }
 }
 
+/// Whether a name is the prefix with a process ID and a count.
+fn is_own_name(name: &str) -> bool {
+    let numbers = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-'));
+    numbers.is_some_and(|(pid, count)| pid.parse::<u32>().is_ok() && count.parse::<u64>().is_ok())
+}
+
+/// Whether a directory has a lock file that no process holds.
 fn is_abandoned(dir: &Path) -> bool {
     // Do not block if the path is a special file, such as a FIFO.
     let flags = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-    match OpenOptions::new().read(true).custom_flags(flags).open(dir.join("lock")) {
-        Ok(lock) => lock.try_lock().is_ok(),
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
-    }
+    let lock = OpenOptions::new().read(true).custom_flags(flags).open(dir.join("lock"));
+    lock.is_ok_and(|lock| lock.try_lock().is_ok())
 }
 
 #[cfg(test)]
@@ -113,7 +117,7 @@ mod tests {
         let live = PrivateDir::within(&parent).unwrap();
         let dead = parent.join(format!("{PREFIX}1-0"));
         let fresh = parent.join(format!("{PREFIX}1-1"));
-        let foreign = parent.join("other");
+        let foreign = parent.join(format!("{PREFIX}1-0.copy"));
         for dir in [&dead, &fresh, &foreign] {
             std::fs::create_dir(dir).unwrap();
             File::create(dir.join("lock")).unwrap();

@@ -19,7 +19,7 @@ use ochre_os::process::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM, Signals};
 use ochre_os::thread;
 
 use crate::process::clock::Clock;
-use crate::process::{log, unfinished_snapshot};
+use crate::process::{log, temporary};
 
 /// Polling interval while periodic work is paused.
 const STEP: Duration = Duration::from_millis(10);
@@ -56,9 +56,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                 }
                 SIGINT if interrupts > 1 && ends() => {
                     log::warning("You insist... exiting now.");
-                    // There is such a file only if a save is running.
-                    let dir = &engine.settings().dir;
-                    drop(ochre_disk::remove(&unfinished_snapshot(dir)));
+                    temporary::remove_own(&engine.settings().dir);
                     ochre_os::process::exit(1);
                 }
                 // The receiving thread runs until the process exits.

@@ -49,8 +49,8 @@ impl Early {
             let listener = endpoint.listen(settings.tcp_backlog)?;
             Ok((endpoint, listener))
         };
-        // Open the Unix socket last and only if all ports were free, because it would replace a
-        // running server's socket.
+        // Open the Unix socket last and only if all ports were free, because a failed start would
+        // leave its file.
         Self(tcp.chain(unix).map(open).map_while(io::Result::ok).collect())
     }
 
@@ -114,6 +114,7 @@ impl Endpoint {
             Self::Tcp(addr) | Self::Tls(addr) => Listener::tcp(addr.ip(), addr.port(), backlog),
             Self::Unix { path, mode, group } => {
                 let id = (!group.is_empty()).then(|| group_id(group)).transpose()?;
+                super::unix_file::check_replaceable(path)?;
                 let listener = Listener::unix(path, *mode, backlog)?;
                 if id.is_some() {
                     std::os::unix::fs::chown(path, None, id)?;
@@ -537,8 +538,8 @@ mod tests {
         let dir = crate::testing::scratch_dir("unix");
         let path = dir.join("s");
         let (_poll, listening) = listening();
-        // A plain file is replaced.
-        std::fs::write(&path, "x").unwrap();
+        // A socket on which nothing listens is replaced.
+        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let mut settings_of_unix = settings(0, &[]);
         settings_of_unix.unixsocket = Some(path.clone());
         settings_of_unix.unixsocket_mode = 0o700;

@@ -4,3 +4,4 @@ pub(crate) mod guest;
 pub(crate) mod listening;
 pub(crate) mod names;
 pub(crate) mod tls;
+pub(crate) mod unix_file;

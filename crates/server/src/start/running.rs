@@ -5,13 +5,11 @@
 //! final AOF flush, the Unix socket file.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ochre_base::trace::{self, Trace};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
-use ochre_disk as disk;
 use ochre_engine::actions::{acl, membership};
 use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots, note_foreign_data};
 use ochre_engine::commands;
@@ -34,12 +32,11 @@ use crate::persist::{identity, keep, leftovers, load, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::{
-    allocator, instance, log, log_banner, reason, signals, unfinished_snapshot, usage,
-};
+use crate::process::{allocator, instance, log, log_banner, reason, signals, temporary, usage};
 use crate::sentinel::{self, Watcher};
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
+use crate::sockets::unix_file::SocketFile;
 use crate::start::host::Process;
 use crate::{cluster, link};
 
@@ -170,7 +167,7 @@ pub(crate) struct Running {
     backups: Option<Backups>,
     watcher: Option<&'static Watcher>,
     manager: Manager,
-    unixsocket: Option<PathBuf>,
+    unixsocket: Option<SocketFile>,
 }
 
 /// Opens the sockets, loads the data and starts the threads. `early` holds pre-opened sockets.
@@ -192,10 +189,11 @@ pub(crate) fn start(
         backups: None,
         watcher: None,
         manager: manager.clone(),
-        unixsocket: settings.unixsocket.clone(),
+        unixsocket: None,
     };
 
     let begun = running.listen(settings, early, polls.len()).and_then(|()| {
+        running.unixsocket = settings.unixsocket.as_deref().and_then(SocketFile::at);
         listens();
         running.prepare(settings)?;
         match purpose {
@@ -240,16 +238,14 @@ impl Running {
 
         shared.aof.finish(engine);
         shared.identity.close(engine);
-        // There is such a file only if a background save is running.
-        drop(disk::remove(&unfinished_snapshot(&engine.settings().dir)));
-        crate::persist::aof::rewrite::remove_temporary(&engine.settings());
+        // An embedded server joins its threads, which remove their files themselves.
+        if instance::owns_process() {
+            temporary::remove_own(&engine.settings().dir);
+        }
 
         self.manager.stopping();
-        if let Some(path) = &self.unixsocket {
-            log::notice("Removing the unix socket file.");
-            // Ignore errors: another process may have taken over the path.
-            #[expect(clippy::disallowed_methods, reason = "a socket is no stored file")]
-            drop(std::fs::remove_file(path));
+        if let Some(file) = self.unixsocket {
+            file.remove();
         }
 
         match shared.pool.take_failure() {

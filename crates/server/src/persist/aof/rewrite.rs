@@ -31,17 +31,9 @@ use crate::process::{log, reason};
 /// Of the failed attempts to replace a lost AOF, one in this many is logged.
 const LOG_EVERY: u64 = 30;
 
-/// Temporary path of the base file being written.
+/// The name of a base file that is being written, without its mark.
 pub(super) fn temporary(settings: &Settings) -> PathBuf {
-    settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", ochre_os::process::id()))
-}
-
-/// Removes the temporary files of a rewrite that the end of the process interrupts.
-pub(crate) fn remove_temporary(settings: &Settings) {
-    let base = temporary(settings);
-    // They exist only if a rewrite is running.
-    drop(ochre_disk::remove(&base.with_extension("rdb")));
-    drop(ochre_disk::remove(&base));
+    settings.dir.join("temp-rewriteaof.aof")
 }
 
 /// Fails if the rewrite was cancelled. [`Aof::switch_off`] cancels under the AOF mutex, so the result

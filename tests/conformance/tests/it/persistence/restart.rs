@@ -397,39 +397,78 @@ fn flushall_saves_before_it_answers() {
     }
 }
 
+/// Waits for the snapshot that a server writes in `dir`, and returns its path.
+fn await_unfinished_snapshot(dir: &TempDir) -> PathBuf {
+    let find = || {
+        let mut paths = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        paths.find(|path| path.file_name().unwrap().to_string_lossy().starts_with("temp-ochre-"))
+    };
+    wait_until("the save has begun", || find().is_some());
+    find().unwrap()
+}
+
+/// A process in another container may have the same ID, and so use the same name.
+#[test]
+fn saves_and_the_shutdown_keep_a_file_that_is_named_after_the_process() {
+    let dir = TempDir::new("same-pid");
+    let mut server = dir.server(&[]);
+    let foreign = dir.join(format!("temp-{}.rdb", server.pid()));
+    std::fs::write(&foreign, "REDIS").unwrap();
+
+    assert_eq!(server.client().shown("SAVE"), "OK");
+    server.client().send(&["SHUTDOWN", "SAVE"]);
+    assert_eq!(server.await_exit(), Some(0));
+    assert_eq!(std::fs::read(foreign).unwrap(), b"REDIS");
+}
+
 #[test]
 fn a_start_removes_only_the_temporary_files_of_killed_servers() {
     let dir = TempDir::new("leftovers");
     let mut killed = dir.server(&["--rdb-key-save-delay", "1000000"]);
-    killed.client().line("DEBUG POPULATE 1000");
-    killed.client().line("BGSAVE");
-    let unfinished = dir.join(format!("temp-{}.rdb", killed.pid()));
-    ochre_testkit::raw::wait_until("the save has begun", || unfinished.exists());
+    let mut client = killed.client();
+    client.line("DEBUG POPULATE 1000");
+    client.send(&["SHUTDOWN", "SAVE"]);
+    let unfinished = await_unfinished_snapshot(&dir);
+    let note = dir.join(format!("temp-{}.rdb", killed.pid()));
+    assert!(note.exists());
     killed.kill();
 
-    let locked = ochre_disk::Temporary::create(&dir.join("temp-backup-9999998.rdb")).unwrap();
+    // A running server writes one file, and is about to rename another.
+    let create = || ochre_disk::Temporary::create(&dir.join("temp-received.rdb")).unwrap();
+    let written = create();
+    let finished = create().finish().unwrap();
+
     std::fs::create_dir(dir.join("appendonlydir")).unwrap();
+    let complete = b"REDIS0012\xff\0\0\0\0\0\0\0\0";
     let files: [(&str, &[u8], bool); _] = [
-        ("appendonlydir/appendonly.aof.manifest.9999999.tmp", b"file", false),
+        ("appendonlydir/appendonly.aof.manifest#.tmp", b"file", false),
         ("users.acl", b"", true),
-        ("users.acl.9999999.tmp", b"user", false),
-        ("other.acl.9999999.tmp", b"user", true),
-        ("temp-received-9999999.rdb", b"REDIS", false),
-        ("temp-rewriteaof-bg-9999999.aof", b"REDIS", false),
-        ("sync.id.9999999.tmp", b"always", false),
-        (&format!("temp-{}.rdb", std::process::id()), b"REDIS", true),
-        ("temp-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
-        ("temp-backup-9999999.rdb", b"REDIS0012\xff\0\0\0\0\0\0\0\0", true),
-        ("temp-backup-20261231.rdb", b"REDIS", true),
-        ("temp-mine.rdb", b"REDIS", true),
+        ("users.acl#.tmp", b"user", false),
+        ("other.acl#.tmp", b"user", true),
+        ("temp-received#.rdb", b"REDIS", false),
+        ("temp-rewriteaof#.aof", b"REDIS", false),
+        ("temp-rewriteaof#.rdb", complete, false),
+        ("sync.id#.tmp", b"always", false),
+        ("temp#.rdb", complete, true),
+        ("temp-backup#.rdb", complete, true),
+        // These belong to an operator, or to a Redis whose process this server cannot see.
+        ("temp#.rdb.copy", b"REDIS", true),
+        ("temp-270103.rdb", b"REDIS", true),
+        ("temp-9999999.rdb", b"", true),
+        ("temp-rewriteaof-bg-9999999.aof", b"REDIS", true),
+        ("users.acl.270103.tmp", b"user", true),
     ];
-    for (name, content, _) in files {
+    let files = files.map(|(name, content, stays)| {
+        (name.replace('#', "-ochre-0123456789abcdef-0"), content, stays)
+    });
+    for (name, content, _) in &files {
         std::fs::write(dir.join(name), content).unwrap();
     }
 
     let _server = dir.server(&["--aclfile", "users.acl"]);
-    assert!(!unfinished.exists() && locked.path().exists());
+    assert!(!unfinished.exists() && !note.exists());
+    assert!(written.path().exists() && finished.path().exists());
     for (name, _, stays) in files {
-        assert_eq!(dir.join(name).exists(), stays, "{name}");
+        assert_eq!(dir.join(&name).exists(), stays, "{name}");
     }
 }

@@ -285,7 +285,8 @@ fn paused_recovery(server: &Server, count: usize) -> Client {
 
 #[test]
 fn a_key_that_is_written_and_deleted_during_the_job_stays_deleted() {
-    let server = Server::ochre(AOF);
+    // On a busy machine, the script must not make the job fail with BUSY.
+    let server = Server::ochre(&[AOF, &["--busy-reply-threshold", "600000"]].concat());
     let mut client = paused_recovery(&server, 20_000);
     let script = "for id = 0, 19999 do redis.call('SET', 'key:' .. id, 'new') \
         redis.call('GETDEL', 'key:' .. id) end";

@@ -89,11 +89,37 @@ fn wait_connect(host: &str, port: u16) -> std::net::TcpStream {
 }
 
 #[test]
+fn a_server_removes_no_foreign_file_at_the_path_of_its_unix_socket() {
+    let dir = ochre_testkit::TempDir::new("socket");
+    let path = dir.join("s");
+    let options = ["--unixsocket", "s"];
+    let refuses = |why: &str| {
+        let (code, log) = crate::persistence::loading::try_start(dir.path(), &options);
+        assert!(code == Some(1) && log.contains(why), "{log}");
+    };
+
+    fs::write(&path, "data").unwrap();
+    refuses("is not a socket");
+    assert_eq!(fs::read(&path).unwrap(), b"data");
+    fs::remove_file(&path).unwrap();
+
+    let other = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    refuses("in use");
+    drop(other);
+
+    // Another program takes over the path while the server runs.
+    let mut server = dir.server(&options);
+    fs::remove_file(&path).unwrap();
+    let _other = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    server.client().send(&["SHUTDOWN"]);
+    assert_eq!(server.await_exit(), Some(0));
+    assert!(path.exists());
+}
+
+#[test]
 fn the_server_can_listen_on_a_unix_socket_alone() {
     let dir = dir();
     let path = dir.join("only.sock");
-    // An existing regular file is replaced, as in Redis and Valkey.
-    fs::write(&path, "left by nobody").unwrap();
     let args = ["--port", "0", "--unixsocket", "only.sock", "--unixsocketperm", "740"];
     // A socket that a killed server left is replaced.
     for attempt in 0..2 {

@@ -75,9 +75,10 @@ fn only_a_second_interrupt_gives_up_the_final_save() {
             _ => interrupt(),
         }
         assert_eq!(server.await_exit(), Some(code));
-        assert_eq!(
-            (server.dir().join("dump.rdb").exists(), unfinished.exists()),
-            (code == 0, false)
-        );
+        assert_eq!(server.dir().join("dump.rdb").exists(), code == 0);
+        for entry in std::fs::read_dir(server.dir()).unwrap() {
+            let name = entry.unwrap().file_name();
+            assert!(!name.to_string_lossy().starts_with("temp-"), "{name:?}");
+        }
     }
 }
