@@ -59,6 +59,8 @@ static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
+/// Bytes of all [`Incoming`] values.
+static INCOMING: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 
 thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
@@ -280,6 +282,34 @@ impl Drop for Uncounted {
     fn drop(&mut self) {
         self.set(0);
     }
+}
+
+/// Bytes of a large command on its way in, for which eviction makes room until this value is dropped.
+/// They are not part of [`counted`], so they never cause a refusal.
+#[derive(Debug, Default)]
+pub struct Incoming(usize);
+
+impl Incoming {
+    /// Sets the number of bytes.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if bytes != self.0 {
+            INCOMING.get().fetch_add(bytes as i64 - self.0 as i64, Ordering::Relaxed);
+            self.0 = bytes;
+        }
+    }
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// The level to which eviction lowers [`counted`]: `maxmemory`, less the bytes of all [`Incoming`] values.
+#[inline]
+pub fn eviction_target(maxmemory: usize) -> usize {
+    maxmemory.saturating_sub(INCOMING.get().load(Ordering::Relaxed).max(0) as usize)
 }
 
 #[inline]

@@ -49,9 +49,12 @@ static POOL: Local<LazyLock<Pool>> = Local::new(LazyLock::new(Pool::default));
 thread_local! {
     /// Bytes that [`note_allocation`] has counted since its last measurement.
     static UNMEASURED: Cell<usize> = const { Cell::new(0) };
+    /// Bytes that [`has_room_for_buffer`] has granted since its last measurement.
+    static UNMEASURED_BUFFERS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Sets up the pool of a process that may use `memory_max` bytes. Until then it has no limit.
+/// Sets up the pool of a process that may use `memory_max` bytes. Until then it has no limit. Call it
+/// again when that number changes.
 pub fn configure(memory_max: usize, measure: Measure) {
     STEP.store((memory_max / 256).clamp(STEP_MIN, STEP_MAX), Relaxed);
     MEASURE.get_or_init(|| measure);
@@ -85,6 +88,38 @@ pub fn is_nearly_empty() -> bool {
     crate::memory::counted() > reserved
         && POOL.get().state.lock().borrowers.is_empty()
         && measure(reserved) < reserved
+}
+
+/// The bytes that are left for the buffers of connections: the pool, less what commands were promised.
+/// If they are fewer than `wanted`, the allocator's free pages are returned first.
+pub fn spare(wanted: usize) -> usize {
+    let state = POOL.get().state.lock();
+    let promised = state.borrowers.iter().map(|it| it.request.wanted);
+    let kept = promised.fold(RESERVED_STEPS * step(), usize::saturating_add);
+    measure(wanted.saturating_add(kept)).saturating_sub(kept)
+}
+
+/// Whether a connection may allocate a buffer of `bytes` now. A thread measures once for each step
+/// that it grants, however many connections share that step.
+#[inline]
+pub fn has_room_for_buffer(bytes: usize) -> bool {
+    let granted = UNMEASURED_BUFFERS.get().saturating_add(bytes);
+    if bytes == 0 || granted <= step() {
+        UNMEASURED_BUFFERS.set(granted);
+        return true;
+    }
+
+    let has_room = bytes <= spare(bytes);
+    if has_room {
+        UNMEASURED_BUFFERS.set(0);
+    }
+    has_room
+}
+
+/// The bytes that must be freed at once, because half of the reserve is gone too. Usually 0.
+pub fn deficit() -> usize {
+    let least = RESERVED_STEPS / 2 * step();
+    least.saturating_sub(measure(least))
 }
 
 /// Whether running commands compete for memory, so that no further slow command should start.

@@ -54,6 +54,8 @@ pub enum Kind {
     Octal,
     /// An amount of memory, or a percentage of `maxmemory`.
     MemoryOrPercent,
+    /// An amount of memory, or a percentage of the container's limit.
+    MemoryOrContainerShare,
     /// Addresses to listen on.
     Bind,
     /// Save points, as pairs of seconds and change counts.

@@ -3,6 +3,9 @@
 //! One value for each row of the table, found by index. This store is off the hot path and is
 //! protected by a lock: CONFIG GET, SET and REWRITE work on it. The running server reads
 //! [`Settings`](crate::snapshot::Settings), made from it after every change.
+//!
+//! `maxmemory` may be a percentage of the container's limit. The store keeps the percentage, so
+//! that CONFIG REWRITE writes it. Everything else reads bytes from [`Config::maxmemory`].
 
 use crate::directive::Status;
 use crate::special::Refusal;
@@ -21,6 +24,8 @@ pub struct Environment {
 
 /// Upper bound on the default of `io-threads`. A higher one needs a measurement on such a machine.
 pub const DEFAULT_THREADS_MAX: usize = 16;
+
+const MAXMEMORY: Id = id("maxmemory");
 
 /// A log notice about a value that was accepted but has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +52,10 @@ pub struct Config {
     file: Option<PathBuf>,
     users: Vec<Vec<Vec<u8>>>,
     renames: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The container's memory limit in bytes, if there is one now.
+    container_limit: Option<u64>,
+    /// The last limit that the container has had. A percentage refers to it.
+    last_container_limit: u64,
 }
 
 impl Config {
@@ -59,7 +68,48 @@ impl Config {
         let dir = surroundings.dir.as_os_str().as_encoded_bytes().to_vec();
         defaults[id("dir").index()] = Value::Text(dir);
         let (users, renames) = Default::default();
-        Config { values: defaults.clone(), defaults, file: None, users, renames }
+        Config {
+            values: defaults.clone(),
+            defaults,
+            file: None,
+            users,
+            renames,
+            container_limit: None,
+            last_container_limit: 0,
+        }
+    }
+
+    /// The container's memory limit in bytes, if there is one.
+    pub fn container_limit(&self) -> Option<u64> {
+        self.container_limit
+    }
+
+    /// Records the container's memory limit. If the limit has gone, `maxmemory` keeps its bytes.
+    pub fn set_container_limit(&mut self, limit: Option<u64>) {
+        self.container_limit = limit;
+        self.last_container_limit = limit.unwrap_or(self.last_container_limit);
+    }
+
+    /// `maxmemory` in bytes; 0 for no limit.
+    pub fn maxmemory(&self) -> u64 {
+        let Value::ContainerShare(percent) = self.value(MAXMEMORY) else {
+            return self.bytes(MAXMEMORY);
+        };
+        let bytes = u128::from(self.last_container_limit) * u128::from(*percent) / 100;
+        // 0 would mean no limit.
+        (bytes as u64).max(1)
+    }
+
+    /// Refuses a percentage of the container's limit if there is no such limit.
+    pub fn check_container_share(&self, value: &Value) -> Result<(), Refusal> {
+        if matches!(value, Value::ContainerShare(_)) && self.container_limit.is_none() {
+            return Err(
+                "a percentage needs a memory limit of the container, and this process has \
+                        none. Give the size in bytes"
+                    .into(),
+            );
+        }
+        Ok(())
     }
 
     /// The configuration file's absolute path, if there is a file.
@@ -120,6 +170,10 @@ impl Config {
 
     /// The text that CONFIG GET shows.
     pub fn show(&self, id: Id) -> Vec<u8> {
+        if id == MAXMEMORY {
+            // Tools read this value as a number.
+            return self.maxmemory().to_string().into_bytes();
+        }
         self.value(id).show(id.directive().kind)
     }
 

@@ -23,8 +23,10 @@ pub enum Value {
     /// A value of [`Kind::Int`], [`Kind::Clamped`], [`Kind::Octal`], [`Kind::Choice`],
     /// [`Kind::Bits`].
     Int(i64),
-    /// A value of [`Kind::Memory`]: bytes.
+    /// A value of [`Kind::Memory`] or [`Kind::MemoryOrContainerShare`]: bytes.
     Memory(u64),
+    /// A value of [`Kind::MemoryOrContainerShare`]: percent of the container's limit, 1 to 100.
+    ContainerShare(u8),
     /// A value of the kinds that are plain text.
     Text(Vec<u8>),
     /// A value of [`Kind::MemoryOrPercent`].
@@ -56,6 +58,8 @@ pub enum Share {
 
 /// The largest C `int`: the most that Redis accepts before clamping.
 const INT_MAX: i64 = i32::MAX as i64;
+
+const NO_MEMORY_VALUE: &str = "argument must be a memory value";
 
 /// Maximum addresses in `bind`, as in Redis and Valkey.
 pub const BIND_MAX: usize = 16;
@@ -99,7 +103,7 @@ impl Value {
                 Value::Int(value.clamp(min, max))
             }
             Kind::Memory { min, max } => {
-                let value = parse_memory(word).ok_or("argument must be a memory value")?;
+                let value = parse_memory(word).ok_or(NO_MEMORY_VALUE)?;
                 if !(min..=max).contains(&value) {
                     return Err(out_of_range(min, max));
                 }
@@ -163,6 +167,7 @@ impl Value {
             | Kind::Schedule => Value::Text(word.to_vec()),
             Kind::Octal => Value::Int(parse_octal(word)?),
             Kind::MemoryOrPercent => Value::Share(parse_share(word)?),
+            Kind::MemoryOrContainerShare => parse_container_share(word)?,
             Kind::Events => Value::Events(EventClasses::parse(word)?),
             // Multi-argument kinds were handled above.
             _ => return Err("wrong number of arguments".into()),
@@ -180,7 +185,9 @@ impl Value {
             (Value::Memory(value), _) => value.to_string().into_bytes(),
             (Value::Text(text), _) => text.clone(),
             (Value::Share(Share::Bytes(bytes)), _) => bytes.to_string().into_bytes(),
-            (Value::Share(Share::Percent(percent)), _) => format!("{percent}%").into_bytes(),
+            (Value::Share(Share::Percent(percent)) | Value::ContainerShare(percent), _) => {
+                format!("{percent}%").into_bytes()
+            }
             (Value::List(items), _) => items.join(&b' '),
             (Value::Save(points), _) => {
                 join(points.iter().map(|p| format!("{} {}", p.seconds, p.changes)))
@@ -330,6 +337,16 @@ fn parse_share(word: &[u8]) -> Result<Share, Refusal> {
         return Err("percentage argument must be less or equal to 100".into());
     }
     Ok(Share::Percent(percent as u8))
+}
+
+fn parse_container_share(word: &[u8]) -> Result<Value, Refusal> {
+    let Some(digits) = word.strip_suffix(b"%") else {
+        return Ok(Value::Memory(parse_memory(word).ok_or(NO_MEMORY_VALUE)?));
+    };
+    match parse_i64(digits) {
+        Some(percent @ 1..=100) => Ok(Value::ContainerShare(percent as u8)),
+        _ => Err("a percentage must be a whole number between 1 and 100 inclusive".into()),
+    }
 }
 
 fn choice(choices: &[(&str, i64)], word: &[u8]) -> Result<i64, Refusal> {

@@ -182,7 +182,7 @@ fn value(kind: Kind) -> String {
         Kind::HostName => "host name".into(),
         Kind::FileName(_) => "file name".into(),
         Kind::Octal => "octal, up to 777".into(),
-        Kind::MemoryOrPercent => "memory, or percent".into(),
+        Kind::MemoryOrPercent | Kind::MemoryOrContainerShare => "memory, or percent".into(),
         Kind::Bind => "up to 16 addresses".into(),
         Kind::Save => "pairs of seconds and changes".into(),
         Kind::OutputLimits => "class, hard limit, soft limit, seconds; repeated".into(),

@@ -562,6 +562,7 @@ impl Engine {
         let has_other_wait = self.pauses.holds_writes()
             || self.migrations.hold_any()
             || self.group.is_on()
+            || crate::maintenance::compression::will_free_memory(self)
             || self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
         if left_ms == 0 && has_other_wait { MOST as u64 } else { left_ms as u64 }
     }
@@ -646,10 +647,11 @@ fn loops_for_memory(maxmemory: usize) -> usize {
 }
 
 /// A command may use all free memory, but only a quarter of a limited address space. The allocator
-/// never returns address space, so later commands would lack it.
+/// never returns address space, so later commands would lack it. A container's limit can change, so it
+/// is left to the pool.
 fn default_budget(facts: &crate::host::Facts) -> usize {
     let share = facts.address_space_max.map(|bytes| bytes / 4);
-    share.into_iter().chain(facts.memory_max).min().unwrap_or(isize::MAX as usize)
+    share.into_iter().chain(facts.system_memory).min().unwrap_or(isize::MAX as usize)
 }
 
 impl ochre_command::server::Server for Engine {

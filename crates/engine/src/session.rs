@@ -15,6 +15,7 @@ use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
 use ochre_replication::group::{PsyncGrant, Status};
+use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
 use smallvec::SmallVec;
@@ -193,6 +194,8 @@ pub struct ReplconfOptions {
     pub is_catching_up: bool,
     /// The group's consent to the link, for the reply to PSYNC.
     pub grant: Option<PsyncGrant>,
+    /// The replica's offer to buffer the stream during a full synchronization. Only Ochre makes it.
+    pub stream_offer: Option<Offer>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.
@@ -228,6 +231,8 @@ pub struct ReplicaState {
     pub epoch: u64,
     /// The data to send next.
     pub feed_source: FeedSource,
+    /// While the stream is interleaved with the snapshot: the offset at which the replica's buffer is full.
+    pub interleaves_until: Option<u64>,
     /// Time at which the replica last took or acknowledged more data, in steady milliseconds.
     pub took_ms: i64,
     /// Disconnect after the RDB transfer.
@@ -299,6 +304,8 @@ pub struct Session {
     pub(crate) keeps_reply: bool,
     /// Close the connection once the output is written.
     pub close_after_reply: bool,
+    /// The pending output above which the client's pipeline is interrupted after a command, in bytes.
+    pub output_mark: usize,
     /// The output lets another node delete its copy of keys, so the AOF must be synced first.
     pub must_sync: bool,
     /// The output that waits for a majority of the group.
@@ -359,6 +366,7 @@ impl Session {
             reply_mode: ReplyMode::On,
             keeps_reply: false,
             close_after_reply: false,
+            output_mark: usize::MAX,
             must_sync: false,
             held: HeldOutput::default(),
             monitor: false,

@@ -482,10 +482,11 @@ impl Worker {
         matches!(self.work.role, ochre_command::parts::Role::Part(_))
     }
 
-    /// Whether memory is above `maxmemory`, which must not be 0.
+    /// Whether the data and the values on their way in exceed `maxmemory`, which must not be 0.
     #[inline]
     pub(crate) fn is_over_maxmemory(&mut self) -> bool {
-        self.memory.exceeds(self.runtime.maxmemory, self.now.steady_ms)
+        let target = ochre_base::memory::eviction_target(self.runtime.maxmemory);
+        self.memory.exceeds(target, self.now.steady_ms)
     }
 
     /// Begins the memory budget of the next command.

@@ -8,9 +8,9 @@
 //! The first large argument of a command is read into an allocation of its own, which a key can
 //! keep as its value. Further large arguments are read directly into the query buffer.
 //!
-//! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, capacity at most
-//! doubles with the data received, so announcing 512 MB and sending one byte costs 8 MB. A very
-//! long argument is copied once more in total.
+//! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, the capacity is at most
+//! `GROWTH_FACTOR` times the data received, so announcing 512 MB and sending one byte costs 8 MB.
+//! The caller can ask what a read will allocate ([`Input::growth`]), and wait for that memory.
 
 use std::io;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ const TAIL: usize = 1024;
 /// Maximum capacity reserved for an announced length. Larger than nearly all arguments, so that
 /// these are copied once.
 const ANNOUNCED: usize = 8 << 20;
+/// A large factor, because each step copies the argument and needs both buffers for that time.
+const GROWTH_FACTOR: usize = 8;
 
 /// A connection's query buffer: the bytes not yet consumed.
 #[derive(Debug, Default)]
@@ -111,6 +113,40 @@ impl Input {
         }
     }
 
+    /// Whether a large argument has been announced, and its command has not run yet.
+    pub fn has_large_argument(&self) -> bool {
+        self.large.is_some()
+    }
+
+    /// Whether a command is on its way that is larger than one read. Many small ones that wait are not.
+    pub fn has_large_command(&self) -> bool {
+        self.large.is_some() || self.wanted > SCRATCH
+    }
+
+    /// The size of the buffer that the next read allocates, in bytes; 0 if it has room.
+    #[inline]
+    pub fn growth(&self) -> usize {
+        if let Some(Large::Arriving { len, bytes, .. }) = self.large.as_deref() {
+            return next_capacity(bytes, *len).unwrap_or(0);
+        }
+
+        let have = self.pending.len();
+        if self.wanted > have + SCRATCH {
+            next_capacity(&self.pending, self.wanted).unwrap_or(0)
+        } else if have > SCRATCH && self.pending.capacity() < have + SCRATCH {
+            2 * self.pending.capacity()
+        } else {
+            0
+        }
+    }
+
+    /// Allocates the room for a large argument that has been announced.
+    pub fn prepare_large_argument(&mut self) {
+        if let Some(Large::Arriving { len, bytes, .. }) = self.large.as_deref_mut() {
+            grow(bytes, *len);
+        }
+    }
+
     /// Reads from the socket once. Afterwards all input is either in `scratch` or here.
     pub fn read(&mut self, socket: &mut Socket, scratch: &mut [u8]) -> io::Result<Got> {
         if let Some(large) = self.large.as_deref_mut()
@@ -180,8 +216,7 @@ impl Input {
         if len < LARGE || self.large.is_some() || self.pending.len() + 2 >= self.wanted {
             return;
         }
-        let (index, mut bytes) = parser.take_bulk(&mut self.pending);
-        grow(&mut bytes, len);
+        let (index, bytes) = parser.take_bulk(&mut self.pending);
         self.pending.shrink_to_fit();
         self.wanted = 0;
         self.large = Some(Box::new(Large::Arriving { index, len, bytes }));
@@ -208,14 +243,19 @@ fn read_directly(socket: &mut Socket, bytes: &mut Vec<u8>, wanted: usize) -> io:
     Ok(Got::of(read?, asked, 0))
 }
 
-/// Reserves capacity for an incomplete argument, bounded by the data actually received.
+/// Makes room for the next read of an incomplete argument.
 fn grow(bytes: &mut Vec<u8>, wanted: usize) {
-    let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
-    // Capacity for the next read is enough; the buffer grows again afterwards.
-    let enough = wanted.min(bytes.len() + STEP);
-    if bytes.capacity() < enough {
-        bytes.reserve_exact(room.max(enough) - bytes.len());
+    if let Some(capacity) = next_capacity(bytes, wanted) {
+        bytes.reserve_exact(capacity - bytes.len());
     }
+}
+
+/// The capacity for an incomplete argument, bounded by the data actually received. `None` if the
+/// present one is enough for the next read.
+fn next_capacity(bytes: &Vec<u8>, wanted: usize) -> Option<usize> {
+    let enough = wanted.min(bytes.len() + STEP);
+    let capacity = wanted.min((GROWTH_FACTOR * bytes.len()).max(ANNOUNCED));
+    (bytes.capacity() < enough).then_some(capacity)
 }
 
 #[cfg(test)]
@@ -238,6 +278,8 @@ mod tests {
         let mut parser = Parser::new();
         parser.next(&mut input.pending, &Default::default(), &mut Default::default());
         input.separate_large_argument(&mut parser);
+        assert_eq!(input.growth(), ANNOUNCED);
+        input.prepare_large_argument();
         assert!((1..=ANNOUNCED).contains(&input.room()), "{}", input.room());
         let (mut client, mut socket) = connected();
         let mut scratch = vec![0; SCRATCH];
@@ -247,7 +289,7 @@ mod tests {
             client.write_all(&block).unwrap();
             sent += block.len();
             while input.read(&mut socket, &mut scratch).unwrap() != Got::Nothing {}
-            let most = (2 * input.len()).max(ANNOUNCED) + STEP;
+            let most = (GROWTH_FACTOR * input.len()).max(ANNOUNCED) + STEP;
             assert!(input.len() + input.room() <= most, "{} of {sent}", input.room());
         }
         assert_eq!(input.len(), sent + "*2\r\n$3\r\nGET\r\n$0\r\n".len());

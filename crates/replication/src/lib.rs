@@ -4,6 +4,7 @@
 //! - [`link`]: from the handshake to the stream, with offsets, acknowledgements and timeouts;
 //! - [`follower`]: the pauses between links;
 //! - [`group`]: synchronous replication, in both roles;
+//! - [`interleave`]: the stream beside the snapshot;
 //! - [`lineage`]: which of two data sets has more;
 //! - [`payload`]: framing of the RDB transfer.
 //!
@@ -14,6 +15,7 @@
 
 pub mod follower;
 pub mod group;
+pub mod interleave;
 pub mod lineage;
 pub mod link;
 pub mod payload;

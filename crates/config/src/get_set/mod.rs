@@ -147,6 +147,7 @@ impl Config {
             let value =
                 Value::parse(kind, &split_value(kind, pair[1].as_ref()), Some(self.value(id)))
                     .map_err(failed)?;
+            self.check_container_share(&value).map_err(failed)?;
             notices.extend(self.admit(id, &value).map_err(failed)?);
             next.push((id, value));
         }

@@ -236,3 +236,24 @@ fn a_name_together_with_its_alias_is_a_duplicate() {
     let text = error_of(&mut fresh(), &words, HERE);
     assert!(text.ends_with("'lua-time-limit') - duplicate parameter"), "{text}");
 }
+
+#[test]
+fn a_percentage_of_maxmemory_follows_the_container_and_outlasts_its_limit() {
+    let config = &mut fresh();
+    assert!(error_of(config, &["maxmemory", "75%"], HERE).contains("this process has none"));
+
+    config.set_container_limit(Some(1000 << 20));
+    for percent in ["0%", "101%", "-1%", "7.5%", "%"] {
+        assert!(error_of(config, &["maxmemory", percent], HERE).contains("between 1 and 100"));
+    }
+
+    config.set(&["maxmemory", "75%", "maxmemory-clients", "10%"], HERE).unwrap();
+    for (limit, bytes) in
+        [(Some(1000 << 20), 750 << 20), (Some(400 << 20), 300 << 20), (None, 300u64 << 20)]
+    {
+        config.set_container_limit(limit);
+        assert_eq!(get(config, &["maxmemory"])[0].1, bytes.to_string());
+        assert_eq!(crate::Settings::of(config).client_memory_max(), Some(bytes / 10));
+        assert!(config.rewritten(b"maxmemory 1gb\n").starts_with(b"maxmemory 75%\n"));
+    }
+}

@@ -336,7 +336,9 @@ settings! {
         /// constants.
         pub output_limits: [OutputLimit; 3] = "client-output-buffer-limit",
         /// The server's memory limit, in bytes; 0 for no limit.
-        pub maxmemory: u64 = "maxmemory",
+        pub maxmemory: u64 = { config.maxmemory() },
+        /// The container's memory limit in bytes, if there is one.
+        pub container_limit: Option<u64> = { config.container_limit() },
         /// Memory limit for all clients together.
         pub maxmemory_clients: Share = "maxmemory-clients",
         /// The policy for choosing keys to evict.

@@ -43,5 +43,9 @@ settings! {
         pub announce_port: u16 = "replica-announce-port",
         /// The way the primary's RDB is loaded.
         pub diskless_load: DisklessLoad = "repl-diskless-load",
+        /// Whether a full synchronization has the stream beside the snapshot. Both ends must agree.
+        pub interleaves: bool = "repl-rdb-channel",
+        /// The most bytes of that stream that the replica buffers; 0 for the output limit of replicas.
+        pub full_sync_buffer_bytes: u64 = "replica-full-sync-buffer-limit",
     }
 }

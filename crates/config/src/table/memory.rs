@@ -26,9 +26,10 @@ const ALWAYS_LAZY: &str = "large values are always freed in the background";
 pub(super) const ROWS: &[Directive] = &[
     row(
         "maxmemory",
-        Kind::Memory { min: 0, max: u64::MAX },
+        Kind::MemoryOrContainerShare,
         "0",
-        "Memory limit above which keys are evicted or writes are refused; 0 for no limit.",
+        "Memory limit above which keys are evicted or writes are refused, in bytes or as a \
+         percentage of the container's limit; 0 for no limit.",
     ),
     row(
         "maxmemory-policy",

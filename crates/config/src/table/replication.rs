@@ -3,10 +3,6 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
-const ONE_CHANNEL: &str =
-    "the snapshot and the stream use one connection, also with peers that offer two";
-const UNBUFFERED: &str = "what a full synchronisation brings is buffered by the primary only";
-
 pub(super) const ROWS: &[Directive] = &[
     row("replicaof", Kind::HostPort, "", "Host and port of the primary to replicate.")
         .immutable()
@@ -81,8 +77,7 @@ pub(super) const ROWS: &[Directive] = &[
         "0",
         "Maximum replication stream that a replica buffers during a full sync; 0 for the output \
          buffer limit.",
-    )
-    .inert(UNBUFFERED),
+    ),
     row(
         "min-sync-replicas",
         count(0, 2, "replicas"),
@@ -188,16 +183,15 @@ pub(super) const ROWS: &[Directive] = &[
     row(
         "repl-rdb-channel",
         Kind::Bool,
-        "no",
-        "Transfer the snapshot on a separate connection, as Redis 8 does.",
+        "yes",
+        "Between Ochre nodes, send the stream beside the snapshot, so that the replica buffers it.",
     )
-    .hidden()
-    .inert(ONE_CHANNEL),
+    .hidden(),
     row(
         "dual-channel-replication-enabled",
         Kind::Bool,
         "no",
         "Transfer the snapshot on a separate connection, as Valkey does.",
     )
-    .inert(ONE_CHANNEL),
+    .inert("`repl-rdb-channel` does this between Ochre nodes, and other peers get one connection"),
 ];

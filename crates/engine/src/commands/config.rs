@@ -148,6 +148,16 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     Ok(())
 }
 
+/// Records a new memory limit of the container. A `maxmemory` in percent follows it.
+pub fn set_container_limit(engine: &Engine, limit: Option<u64>) {
+    let mut config = engine.config.lock();
+    config.set_container_limit(limit);
+    engine.set_runtime(RuntimeConfig::of(Settings::of(&config)));
+    drop(config);
+
+    engine.send_to_all(|| Message::Wake);
+}
+
 fn text(error: &SetError) -> ReplyError {
     let mut text = Vec::new();
     error.append_text(&mut text);

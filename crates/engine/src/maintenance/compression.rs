@@ -1,6 +1,9 @@
 //! Runs the rounds of [`training`] on a temporary thread, and estimates what compression would save.
 //!
 //! The thread never waits for a lock, and gives up when a load or a shutdown begins.
+//!
+//! Strings take their full size until the first round has ended. So during that round, a server above
+//! `maxmemory` lets its writers wait, and neither evicts nor refuses ([`will_free_memory`]).
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
@@ -11,6 +14,7 @@ use ochre_keyspace::shard::Shard;
 
 use crate::engine::Engine;
 use crate::state::compressor::Estimate;
+use crate::state::mailbox::Message;
 
 /// The share of the strings' memory that a new dictionary must save.
 const GAIN_MIN: f64 = 0.1;
@@ -19,6 +23,9 @@ const REST_FACTOR: u64 = 9;
 const REST_MAX_NS: u64 = 60_000_000_000;
 /// The thread sleeps after it has worked for so long, so that commands get the shard.
 const STRETCH_NS: u64 = 500_000;
+/// The longest time for which writers wait for a first round. Its pass over a large keyspace takes
+/// minutes, and may free nothing.
+const WRITERS_WAIT_NS: u64 = 5_000_000_000;
 /// The age at which an estimate is made again.
 const ESTIMATE_AGE_MS: i64 = 3_600_000;
 
@@ -56,10 +63,33 @@ impl Store for Background {
 pub fn start_round(engine: &'static Engine) {
     let compression = &engine.shards.compression;
     if compression.is_round_due() {
-        // Without a dictionary, new strings take their full size.
-        let is_urgent = !compression.has_dictionary();
-        start(engine, is_urgent, |store, seed| compression.run_round(store, GAIN_MIN, seed));
+        let is_first_round = !compression.has_dictionary();
+        start(engine, is_first_round, |store, seed| compression.run_round(store, GAIN_MIN, seed));
     }
+}
+
+/// Whether the first round runs, or is about to.
+pub(crate) fn will_free_memory(engine: &Engine) -> bool {
+    let compression = &engine.shards.compression;
+    let compressor = &engine.compressor;
+    if !compression.is_on() || compressor.was_in_vain.load(SeqCst) {
+        return false;
+    }
+
+    // The round is no longer due once it has begun, so its deadline is read last.
+    (!compression.has_dictionary() && compression.is_round_due())
+        || engine.host.ticks_ns() < compressor.is_awaited_until_ns.load(SeqCst)
+}
+
+/// Records the end of a first round, and lets the writers try again.
+fn end_first_round(engine: &Engine) {
+    let is_well_filled =
+        (1..2 * ochre_base::memory::counted()).contains(&engine.runtime().maxmemory);
+    let was_in_vain = is_well_filled && !engine.shards.compression.has_dictionary();
+
+    engine.compressor.was_in_vain.store(was_in_vain, SeqCst);
+    engine.compressor.is_awaited_until_ns.store(0, SeqCst);
+    engine.send_to_all(|| Message::Wake);
 }
 
 /// The last estimate, unless the data has changed much. Starts a new one if that is due.
@@ -79,30 +109,38 @@ pub(crate) fn estimate(engine: &'static Engine, keys: usize, now_ms: i64) -> Opt
     known
 }
 
-/// Runs `work` on the thread, with a random seed. Does nothing while the thread runs. Only urgent work
+/// Runs `work` on the thread, with a random seed. Does nothing while the thread runs. Only a first round
 /// cuts its rest short.
 fn start(
     engine: &'static Engine,
-    is_urgent: bool,
+    is_first_round: bool,
     work: impl FnOnce(&Background, u64) + Send + 'static,
 ) {
     let began_ns = engine.host.ticks_ns();
     let rests_until_ns = &engine.compressor.rests_until_ns;
     let until_ns = rests_until_ns.load(SeqCst);
-    let has_rested = until_ns <= began_ns || (is_urgent && until_ns != u64::MAX);
+    let has_rested = until_ns <= began_ns || (is_first_round && until_ns != u64::MAX);
     let is_free = has_rested && !engine.loading.is_on();
     if !is_free || rests_until_ns.compare_exchange(until_ns, u64::MAX, SeqCst, SeqCst).is_err() {
         return;
     }
 
+    if is_first_round {
+        engine.compressor.is_awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
+    }
     let run = move || {
         work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns);
+        if is_first_round {
+            end_first_round(engine);
+        }
+
         let now_ns = engine.host.ticks_ns();
         let rest_ns = REST_FACTOR * now_ns.saturating_sub(began_ns);
         rests_until_ns.store(now_ns + rest_ns.min(REST_MAX_NS), SeqCst);
     };
     if let Err(error) = engine.host.spawn_blocking("compressor", Box::new(run)) {
         engine.host.log(&format!("Cannot start the thread that trains dictionaries: {error}"));
+        end_first_round(engine);
         rests_until_ns.store(began_ns + REST_MAX_NS, SeqCst);
     }
 }

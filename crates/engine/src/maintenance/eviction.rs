@@ -10,6 +10,7 @@ use ochre_keyspace::admission::Refusal;
 use ochre_keyspace::curve::Cache;
 use ochre_keyspace::evict::{Order, Victim};
 
+use super::compression;
 use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::state::pause::Pause;
@@ -24,6 +25,8 @@ pub enum Room {
     Evicting,
     /// Memory is above the limit, and the server must not change its data now. Commands may run.
     Suspended,
+    /// Memory is above the limit, but compression is about to free some. Writes should wait for it.
+    Compressing,
     /// Memory is above the limit, and no key can be evicted.
     Full,
 }
@@ -43,6 +46,11 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     // CLIENT PAUSE promises that the data stays as it is.
     if worker.lacks_lead() || engine.pause(worker.now.steady_ms) != Pause::Off {
         return Ok(Room::Suspended);
+    }
+
+    if compression::will_free_memory(engine) {
+        compression::start_round(engine);
+        return Ok(Room::Compressing);
     }
 
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
@@ -89,6 +97,29 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     };
 
     engine.stats(worker.index).evicted_keys += evicted;
+    room
+}
+
+/// Like [`make_room`], for a worker that is outside the gate and holds no lock.
+pub fn make_room_between_commands(
+    engine: &'static Engine,
+    worker: &mut Worker,
+) -> Result<Room, Refusal> {
+    if worker.runtime.maxmemory == 0 || !worker.is_over_maxmemory() || engine.loading.is_on() {
+        return Ok(Room::Enough);
+    }
+
+    worker.enter(engine);
+    worker.read_clock(engine);
+    let room = if worker.runtime.maxmemory == 0 {
+        // The limit has been lifted since the worker last looked.
+        Ok(Room::Enough)
+    } else if engine.failover.is_on() {
+        Ok(Room::Suspended)
+    } else {
+        make_room(engine, worker)
+    };
+    worker.runner.leave();
     room
 }
 

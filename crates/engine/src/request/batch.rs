@@ -43,6 +43,8 @@ pub struct Processed {
     pub wanted: usize,
     /// The input has a protocol error. The caller writes the output and closes the connection.
     pub broken: bool,
+    /// The output has passed the session's `output_mark`, so complete commands may be left.
+    pub is_interrupted: bool,
 }
 
 /// One command of a batch.
@@ -97,7 +99,7 @@ enum Rest {
 }
 
 /// Runs the complete commands at the start of `input` and writes their replies to `out`. Stops
-/// early if the client has to wait or will be disconnected.
+/// early if the client has to wait, will be disconnected, or has much output.
 pub fn process(
     engine: &'static Engine,
     worker: &mut Box<Worker>,
@@ -133,6 +135,10 @@ pub fn process(
         match rest {
             // The rest of the batch is parsed again later, so the parser must forget its position.
             _ if must_stop(cx.session) => *parser = Parser::new(),
+            _ if result.consumed > 0 && has_much_output(cx) => {
+                *parser = Parser::new();
+                result.is_interrupted = true;
+            }
             Rest::Unparsed => continue,
             Rest::Incomplete(wanted) => result.wanted = wanted,
             Rest::Broken(error) => {
@@ -160,6 +166,11 @@ pub fn process(
 #[inline]
 pub(super) fn must_stop(session: &Session) -> bool {
     session.is_waiting() || session.close_after_reply
+}
+
+#[inline]
+fn has_much_output(cx: &Context<'_>) -> bool {
+    cx.out.pending() > cx.session.output_mark
 }
 
 /// Parses one batch into `commands` and the loop's `arg_ranges`. Returns its length in bytes.
@@ -372,7 +383,7 @@ fn run_all(
         if cx.worker.work.flushed_all {
             save_flushed(cx);
         }
-        if must_stop(cx.session) {
+        if must_stop(cx.session) || has_much_output(cx) {
             return consumed;
         }
     }

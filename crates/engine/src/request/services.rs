@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use ochre_base::memory::{self, Working};
+use ochre_base::memory::Working;
 use ochre_base::token::Budget;
 use ochre_command::Key;
 use ochre_command::module::Work;
@@ -15,7 +15,7 @@ use ochre_keyspace::lazyfree::LazyFree;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::maintenance::eviction::{Room, make_room};
+use crate::maintenance::eviction::{Room, make_room_between_commands};
 use crate::request::admit::Scope;
 use crate::request::commit::commit;
 use crate::request::{admit, handler, run};
@@ -212,26 +212,11 @@ fn work(engine: &'static Engine) {
 fn evict_for_build(engine: &'static Engine, worker: &mut Worker) {
     let had_failed = engine.services.has_eviction_failed.load(Relaxed);
 
-    let mut room = Ok(Room::Enough);
-    if (1..memory::counted()).contains(&worker.runtime.maxmemory) && !engine.loading.is_on() {
-        worker.enter(engine);
-        worker.read_clock(engine);
-        // The limit may have been lifted since the worker last looked.
-        if worker.runtime.maxmemory > 0 {
-            room = if engine.failover.is_on() {
-                Ok(Room::Suspended)
-            } else {
-                make_room(engine, worker)
-            };
-        }
-        worker.runner.leave();
-    }
-
-    let has_failed = match room {
+    let has_failed = match make_room_between_commands(engine, worker) {
         Ok(Room::Enough | Room::Evicting) => false,
         Ok(Room::Suspended | Room::Full) => true,
-        // Keys are in use, so it is unknown whether any can be evicted.
-        Err(_) => had_failed,
+        // Keys are in use or about to shrink, so it is unknown whether there will be room.
+        Err(_) | Ok(Room::Compressing) => had_failed,
     };
     // A thread without news must not overwrite what another has found meanwhile.
     if has_failed != had_failed {

@@ -1,11 +1,11 @@
 //! The system calls and files of Linux.
 //!
-//! Sources: futex(2), proc(5), cgroups(7), unix(7).
+//! Sources: futex(2), proc(5), unix(7).
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use rustix::thread::{CpuSet, futex};
 use rustix::time::ClockId;
 use socket2::Socket;
 
-use super::ProcessMemory;
+use super::{GroupMemory, ProcessMemory, cgroup};
 use crate::simulation;
 
 /// Whether this build has the fallbacks instead.
@@ -134,26 +134,9 @@ pub fn process_memory() -> Option<ProcessMemory> {
     Some(ProcessMemory { address_space: field(0)?, data: field(5), resident, anonymous })
 }
 
-/// The lowest memory limit of the control groups around this process, in bytes.
-pub fn cgroup_memory_limit() -> Option<usize> {
-    let files = cgroup_limit_files(&read("/proc/self/cgroup").unwrap_or_default());
-    files.iter().filter_map(|path| read(path).ok()?.trim().parse().ok()).min()
-}
-
-/// The files that may limit the memory of a process whose `/proc/self/cgroup` is `groups`: those of its
-/// control group and of all ancestors. A container sees its own group as the root.
-fn cgroup_limit_files(groups: &str) -> Vec<String> {
-    let mut files = Vec::new();
-    for (marker, root, name) in [
-        ("0::", "/sys/fs/cgroup", "memory.max"),
-        (":memory:", "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-    ] {
-        let group = groups.lines().find_map(|line| Some(line.split_once(marker)?.1));
-        for directory in Path::new(group.unwrap_or("/")).ancestors() {
-            files.push(format!("{root}{}", directory.join(name).display()));
-        }
-    }
-    files
+/// The control groups around this process that limit its memory.
+pub fn limited_groups() -> Vec<GroupMemory> {
+    cgroup::limited_groups(|path| read(path).ok())
 }
 
 /// Allows or forbids transparent huge pages for this process.
@@ -180,18 +163,4 @@ pub fn own_program() -> io::Result<PathBuf> {
 /// process exits with 0. Only the calling thread survives.
 pub fn daemonize() -> io::Result<()> {
     Ok(nix::unistd::daemon(true, false)?)
-}
-
-#[cfg(test)]
-#[test]
-fn the_limits_of_all_enclosing_control_groups_are_read() {
-    assert_eq!(
-        cgroup_limit_files("0::/system.slice/ochre.service\n"),
-        [
-            "/sys/fs/cgroup/system.slice/ochre.service/memory.max",
-            "/sys/fs/cgroup/system.slice/memory.max",
-            "/sys/fs/cgroup/memory.max",
-            "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-        ]
-    );
 }

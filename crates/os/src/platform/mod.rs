@@ -7,6 +7,8 @@
 //! `Unsupported`. A simulation sees no figure of the real machine.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod cgroup;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
@@ -30,6 +32,15 @@ pub struct ProcessMemory {
     pub resident: usize,
     /// The resident pages that no file backs. The kernel cannot drop these.
     pub anonymous: Option<usize>,
+}
+
+/// The memory of a control group that has a limit, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupMemory {
+    /// The usage at which the kernel kills a process of the group.
+    pub limit: usize,
+    /// The memory of all its processes that the kernel cannot reclaim; 0 if it is unknown.
+    pub unreclaimable: usize,
 }
 
 #[cfg(test)]

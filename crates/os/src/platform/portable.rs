@@ -15,7 +15,7 @@ use rustix::time::ClockId;
 use socket2::Socket;
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::ProcessMemory;
+use super::{GroupMemory, ProcessMemory};
 use crate::simulation;
 
 /// Whether this build has the fallbacks.
@@ -132,8 +132,8 @@ pub fn process_memory() -> Option<ProcessMemory> {
 }
 
 /// There are no control groups.
-pub fn cgroup_memory_limit() -> Option<usize> {
-    None
+pub fn limited_groups() -> Vec<GroupMemory> {
+    Vec::new()
 }
 
 /// Fails: there are no transparent huge pages.

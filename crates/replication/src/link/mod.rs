@@ -14,7 +14,7 @@
 //!
 //! Ochre adds words that its peers ignore: the capabilities `lineage=TEXT`, `keeps-data` and
 //! `open-slot=N`, the replica's [`Relation`] after +FULLRESYNC, and `capa diverged` in an
-//! acknowledgement. [`crate::group`] has further ones.
+//! acknowledgement. [`crate::group`] and [`crate::interleave`] have further ones.
 //!
 //! [`Link::connected`] starts the handshake, [`Link::receive`] consumes input, and [`Link::tick`]
 //! runs a few times a second. Outgoing bytes are appended to `out`. A busy primary sends empty
@@ -31,6 +31,7 @@ use ochre_resp::push_command;
 
 use crate::LINE_MAX;
 use crate::group::{PsyncGrant, Status};
+use crate::interleave::{Budget, Offer};
 use crate::lineage::{Lineage, Relation, is_id};
 use crate::payload::Payload;
 
@@ -70,6 +71,8 @@ pub struct ReplicaHandshake {
     pub group_status: Option<Status>,
     /// The node is a candidate that catches up before it leads its group.
     pub is_catching_up: bool,
+    /// The replica's offer to buffer the stream during a full synchronization.
+    pub stream_offer: Option<Offer>,
 }
 
 /// The content of an acknowledgement.
@@ -236,6 +239,7 @@ pub struct Link {
     /// The content of the last acknowledgement.
     acked: Progress,
     grant: Option<PsyncGrant>,
+    budget: Option<Budget>,
     /// Time of the last keepalive newline.
     newline_ms: i64,
 }
@@ -256,6 +260,7 @@ impl Link {
             acked_ms: now_ms,
             acked: Progress::default(),
             grant: None,
+            budget: None,
             newline_ms: now_ms,
         }
     }
@@ -268,6 +273,16 @@ impl Link {
     /// The primary's statement that this link obeys the rules of a group, if it has made one.
     pub fn grant(&self) -> Option<PsyncGrant> {
         self.grant
+    }
+
+    /// The budget of the stream, if the input after +FULLRESYNC comes in frames.
+    pub fn budget(&self) -> Option<Budget> {
+        self.budget
+    }
+
+    /// Restarts the timeout, because input has arrived that [`Link::receive`] has not seen yet.
+    pub fn note_input(&mut self, now_ms: i64) {
+        self.last_input_ms = now_ms;
     }
 
     /// Whether the stream is being received.
@@ -422,6 +437,11 @@ impl Link {
             capabilities.extend([&b"capa"[..], b"catch-up"]);
         }
 
+        let offer = self.handshake.stream_offer.map(|offer| offer.to_string());
+        if let Some(offer) = &offer {
+            capabilities.extend([&b"capa"[..], offer.as_bytes()]);
+        }
+
         let primary_id = self.handshake.primary_id.as_ref().map(|id| format!("primary={id}"));
         if let Some(id) = &primary_id {
             capabilities.extend([&b"capa"[..], id.as_bytes()]);
@@ -452,6 +472,12 @@ impl Link {
                 let Some(offset) = words.next().and_then(|word| parse_u64(word.as_bytes())) else {
                     return Err(Failure::UnexpectedReply(text));
                 };
+                self.budget = text.split(' ').find_map(Budget::parse);
+                let offered = self.handshake.stream_offer.map(|offer| offer.limit);
+                if self.budget.map(|budget| budget.0) > offered {
+                    return Err(Failure::UnexpectedReply(text));
+                }
+
                 self.phase = Phase::Announced;
                 Ok(Event::FullSync {
                     id: id.to_owned(),

@@ -1,17 +1,27 @@
 //! One client's connection in its loop: socket, unread bytes, session, pending output.
 //!
-//! Limits: each iteration reads at most [`READS_MAX`] blocks per connection and runs them in
-//! windows of [`WINDOW`] bytes. Output is flushed and limits are checked between windows, so small
-//! commands with large replies cannot accumulate unbounded output.
+//! Each iteration reads at most [`READS_MAX`] blocks per connection, and runs them in windows of
+//! [`WINDOW`] bytes. Both buffers draw on the memory pool ([`ochre_base::pool`]):
+//!
+//! - **Output.** After [`WRITE_AT`] bytes of replies the pipeline is interrupted, and they are sent. If
+//!   the socket does not take them, the turn ends with a *backlog* of commands, so that the limits of
+//!   all clients are checked ([`super::limits`]). While memory is short, a backlog waits until the
+//!   client has read its replies. The socket is still read, because many clients send a whole pipeline
+//!   before they read.
+//! - **Input.** Eviction makes room for a large command as it arrives ([`Incoming`]). If the pool
+//!   has no room for its buffer, the connection is *starved*: it is not read until there is room, and is
+//!   closed after [`STARVED_MAX_MS`].
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::memory::{self, Incoming, Uncounted, occupied};
+use ochre_base::pool;
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::eviction::make_room_between_commands;
 use ochre_engine::request::batch::{Processed, process};
-use ochre_engine::session::{Session, Wait};
+use ochre_engine::session::{FeedSource, Session, Wait};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::shard::Peer;
@@ -19,7 +29,7 @@ use ochre_net::input::{Got, Input};
 use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
-use crate::event_loop::ThreadResources;
+use crate::event_loop::{Shared, ThreadResources};
 use crate::persist::aof::FlushAttempted;
 
 /// Slices per vectored write.
@@ -30,8 +40,10 @@ const READS_MAX: usize = 4;
 const WINDOW: usize = 4 * 1024;
 /// Largest read that is assumed to hold one small command.
 const SMALL: usize = 256;
-/// Pending output size that triggers a write before the end of the iteration.
+/// Bytes of new output that trigger a write before the end of the iteration.
 const WRITE_AT: usize = 256 * 1024;
+/// The longest wait for the memory of a command that is on its way, in milliseconds.
+const STARVED_MAX_MS: i64 = 5000;
 /// Query buffer limit of an unauthenticated client, as in Redis.
 const UNAUTHENTICATED_MAX: u64 = 1 << 20;
 /// Per-client overhead in the event loop's and the server's lists, in bytes.
@@ -49,6 +61,10 @@ pub(crate) struct Connection {
     pub(crate) dirty: bool,
     /// The socket is full; wait for a writable event.
     pub(crate) stuck: bool,
+    /// The pipeline was interrupted for its output, so the input may have complete commands.
+    pub(crate) has_backlog: bool,
+    /// Set while the pool has no room for the next read.
+    starvation: Option<Starvation>,
     /// Result of a read-ahead. The bytes are in `input`.
     ahead: Option<io::Result<Got>>,
     /// The last read looked like a single small command.
@@ -71,6 +87,17 @@ pub(crate) struct Connection {
     pub(crate) counted: usize,
     /// The buffers, which eviction cannot free.
     uncounted: Uncounted,
+    /// The part of the input that eviction makes room for.
+    incoming: Incoming,
+}
+
+/// A connection's wait for the memory of its input.
+#[derive(Debug)]
+struct Starvation {
+    /// The start of the wait, in steady milliseconds.
+    since_ms: i64,
+    /// The size of the buffer that it waits for.
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -109,6 +136,8 @@ impl Connection {
             output: Output::default(),
             input: Input::default(),
             parser: Parser::new(),
+            has_backlog: false,
+            starvation: None,
             ahead: None,
             sends_small: false,
             dirty: false,
@@ -122,6 +151,7 @@ impl Connection {
             over_soft_since: None,
             counted: 0,
             uncounted: Uncounted::default(),
+            incoming: Incoming::default(),
         }
     }
 
@@ -141,6 +171,7 @@ impl Connection {
             && !self.hung_up;
         let is_idle = self.ahead.is_none()
             && self.input.is_empty()
+            && !self.has_backlog
             && !session.is_waiting()
             && !session.close_after_reply;
         if !is_ordinary || !is_idle || !self.sends_small {
@@ -173,9 +204,16 @@ impl Connection {
         scratch: &mut [u8],
     ) -> io::Result<Next> {
         self.unread = false;
+        if self.has_backlog && !self.must_wait_for_reader(resources.shared) {
+            self.run_pending(resources);
+            self.unread = true;
+            return Ok(Next::Stay);
+        }
+
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
-            if self.session.is_waiting() || self.session.close_after_reply {
+            let is_stopped = self.session.is_waiting() || self.session.close_after_reply;
+            if is_stopped || (ahead.is_none() && !self.reserve_input(resources)) {
                 // Leave the bytes in the socket, so that a blocked client's query buffer does not
                 // grow.
                 self.unread = true;
@@ -184,10 +222,14 @@ impl Connection {
 
             let was_empty = self.input.is_empty();
             let got = match ahead.take() {
-                Some(got) => got?,
-                None => self.input.read(&mut self.socket, scratch)?,
+                Some(got) => got,
+                None => self.input.read(&mut self.socket, scratch),
             };
-            let (bytes, asked, in_scratch) = match got {
+            if self.has_backlog && matches!(got, Err(_) | Ok(Got::Closed)) {
+                self.stop_writing();
+                return Ok(Next::Stay);
+            }
+            let (bytes, asked, in_scratch) = match got? {
                 Got::Nothing => {
                     self.unread = self.socket.may_hold_more(0, scratch.len());
                     return Ok(if self.cannot_write && !self.unread {
@@ -227,10 +269,12 @@ impl Connection {
                 return Ok(Next::Close);
             }
 
-            let more = self.socket.may_hold_more(bytes, asked);
-            if (!more && !self.hung_up) || self.over_hard_limit(worker) {
-                // Either the socket is drained and an event will signal more, or the client is
-                // closing.
+            if self.has_backlog {
+                // The next turn goes on with the backlog, or with the socket if the backlog waits.
+                break;
+            }
+            if !self.socket.may_hold_more(bytes, asked) && !self.hung_up {
+                // The socket is drained, and an event will signal more.
                 return Ok(Next::Stay);
             }
         }
@@ -239,17 +283,70 @@ impl Connection {
         Ok(Next::Stay)
     }
 
+    /// Whether the backlog must wait until the client has read its replies.
+    fn must_wait_for_reader(&self, shared: &Shared) -> bool {
+        !self.output.is_empty() && shared.is_short_of_memory.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection waits for the memory of its input. No event ends that wait.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.starvation.is_some()
+    }
+
+    /// Returns whether the pool has room for the next read. Otherwise the connection is starved, or closing.
+    #[inline]
+    fn reserve_input(&mut self, resources: &mut ThreadResources<'_>) -> bool {
+        let bytes = self.input.growth();
+        if pool::has_room_for_buffer(bytes) {
+            self.starvation = None;
+            return true;
+        }
+        self.starve(bytes, resources);
+        false
+    }
+
+    /// Begins or continues the wait for `bytes`, or gives it up.
+    #[cold]
+    fn starve(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
+        let now_ms = resources.worker.now.steady_ms;
+
+        // No key is evicted for a buffer that would not fit into an empty server either.
+        if self.starvation.is_none() && bytes <= pool::spare(0).saturating_add(memory::used()) {
+            self.starvation = Some(Starvation { since_ms: now_ms, bytes });
+        }
+        if self.starvation.as_ref().is_some_and(|it| now_ms - it.since_ms < STARVED_MAX_MS) {
+            // The other connections of this iteration need the room too. If keys are in use, the next
+            // attempt evicts them.
+            self.memory();
+            let _ = make_room_between_commands(resources.engine, resources.worker);
+            return;
+        }
+
+        resources.engine.stats(resources.worker.index).query_limit_disconnections += 1;
+        crate::process::log::warning(&format!(
+            "Closing client {}: its command needs {bytes} bytes more than the server has left.",
+            crate::event_loop::shown(&self.session.info)
+        ));
+        self.starvation = None;
+        self.input = Input::default();
+        self.output.buffer().extend_from_slice(b"-ERR not enough memory for the command\r\n");
+        self.session.close_after_reply = true;
+    }
+
     fn run_slice(&mut self, resources: &mut ThreadResources<'_>, bytes: &mut [u8]) {
         let (consumed, wanted) = self.run_windows(resources, bytes);
         if consumed < bytes.len() {
             self.input.keep_slice(&bytes[consumed..], wanted);
-            self.input.separate_large_argument(&mut self.parser);
+            self.expect_large_argument();
         }
         self.publish_sizes();
     }
 
     /// Runs buffered commands after more input arrives or the client is unblocked.
     pub(crate) fn run_pending(&mut self, resources: &mut ThreadResources<'_>) {
+        // These commands free input, and one of them may begin a wait of its own.
+        self.starvation = None;
+
         let len = self.input.len();
         let mut bytes = self.input.take();
         // Update the count first, so that a command is never counted twice in the client's memory.
@@ -260,8 +357,18 @@ impl Connection {
         let (consumed, wanted) = self.run_windows(resources, &mut bytes);
         resources.worker.work.large_argument = None;
         self.input.keep(bytes, consumed, wanted);
-        self.input.separate_large_argument(&mut self.parser);
+        self.expect_large_argument();
         self.publish_sizes();
+    }
+
+    /// Gives a large argument that has just been announced a buffer of its own.
+    fn expect_large_argument(&mut self) {
+        let was_expected = self.input.has_large_argument();
+        self.input.separate_large_argument(&mut self.parser);
+        let is_new = !was_expected && self.input.has_large_argument();
+        if is_new && pool::has_room_for_buffer(self.input.growth()) {
+            self.input.prepare_large_argument();
+        }
     }
 
     /// Runs the complete commands in `bytes`. Returns the bytes consumed and the bytes that the
@@ -273,6 +380,19 @@ impl Connection {
     ) -> (usize, usize) {
         self.session.info.query_bytes.store(bytes.len() as u64, Ordering::Relaxed);
         let ThreadResources { engine, shared, worker, traffic, .. } = resources;
+        if self.has_backlog && self.must_wait_for_reader(shared) {
+            return (0, 0);
+        }
+
+        // The acknowledgements of a link must not wait for its output.
+        let is_link = self.session.replica.is_some() || self.session.import.is_some();
+        let must_stop_early = self.stuck && self.must_wait_for_reader(shared);
+        self.session.output_mark = match (is_link, must_stop_early) {
+            (true, _) => usize::MAX,
+            (false, true) => 0,
+            (false, false) => self.output.pending() + WRITE_AT,
+        };
+        self.has_backlog = false;
         let mut at = 0;
         let mut window = WINDOW;
 
@@ -292,9 +412,10 @@ impl Connection {
                 self.session.close_after_reply = true;
             }
 
-            let is_last =
-                end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply;
-            let may_flush = is_last || self.output.pending() > WRITE_AT;
+            let is_stopped = self.session.is_waiting() || self.session.close_after_reply;
+            let is_interrupted = done.is_interrupted && (at < bytes.len() || must_stop_early);
+            let is_last = is_stopped || (end == bytes.len() && !is_interrupted);
+            let may_flush = is_last || is_interrupted;
             let must_sync = may_flush && std::mem::take(&mut self.session.must_sync);
             if must_sync && shared.aof.sync_now(engine).is_err() {
                 // Without its replies, the other node keeps its copy of the keys.
@@ -306,14 +427,17 @@ impl Connection {
                 return (at, done.wanted);
             }
 
-            if self.output.pending() > WRITE_AT {
+            if is_interrupted {
                 if !self.stuck {
                     // If the client has gone, the commands that it has sent still run.
                     self.flush(&shared.aof.flush(engine, &worker.runtime.settings), traffic);
                 }
-                if self.over_hard_limit(worker) {
-                    return (at, done.wanted);
+                if !self.output.is_empty() {
+                    self.has_backlog = true;
+                    self.unread = true;
+                    return (at, 0);
                 }
+                self.session.output_mark = WRITE_AT;
             }
 
             // A command longer than the window needs a larger one.
@@ -348,13 +472,6 @@ impl Connection {
         true
     }
 
-    /// Whether the socket is full and the output exceeds the hard limit.
-    fn over_hard_limit(&self, worker: &Worker) -> bool {
-        let limit =
-            worker.runtime.settings.output_limits[ochre_config::special::CLASS_NORMAL].hard_bytes;
-        self.stuck && limit > 0 && self.output.pending() as u64 >= limit
-    }
-
     /// Writes pending output until it is gone or the socket is full. This is the one place where
     /// output leaves the process, and where it is held back.
     pub(crate) fn flush(&mut self, flushed: &FlushAttempted, traffic: &mut Traffic) -> Next {
@@ -364,19 +481,28 @@ impl Connection {
         if matches!(self.session.wait, Some(Wait::Barrier(_))) {
             return Next::Stay;
         }
-        if let Ok(next) = self.write_output(traffic) {
+        // After dropped output, the client must not get later replies.
+        if !self.cannot_write
+            && let Ok(next) = self.write_output(traffic)
+        {
             return next;
         }
-        self.output = Output::default();
-        self.stuck = false;
-        // The commands that have arrived still run, so the socket is read to its end.
-        self.cannot_write = true;
-        self.hung_up = true;
-        self.unread = true;
+
+        self.stop_writing();
         let session = &self.session;
         let is_blocked = session.blocked().is_some_and(|it| !it.is_running);
         let has_ended = session.close_after_reply || is_blocked || session.replica.is_some();
         if has_ended { Next::Close } else { Next::Stay }
+    }
+
+    /// Drops the output of a client that has gone. The commands that have arrived still run, so the
+    /// socket is read to its end.
+    fn stop_writing(&mut self) {
+        self.output = Output::default();
+        self.stuck = false;
+        self.cannot_write = true;
+        self.hung_up = true;
+        self.unread = true;
     }
 
     fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
@@ -414,17 +540,38 @@ impl Connection {
         if self.session.close_after_reply { Ok(Next::Close) } else { Ok(Next::Stay) }
     }
 
+    /// Bytes that wait to be sent, as `omem` shows them. A replica's part of the log is among them.
+    pub(crate) fn unsent_bytes(&self, engine: &Engine) -> u64 {
+        let replica = self.session.replica.as_ref();
+        let fed =
+            replica.filter(|it| !it.rdb_only && !matches!(it.feed_source, FeedSource::Nothing));
+        let lag = fed.map_or(0, |state| engine.log.end().saturating_sub(state.offset));
+        self.output.pending() as u64 + lag
+    }
+
+    /// Bytes of input and of output that the connection holds.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.input.len() + self.output.pending()
+    }
+
     /// Whether the connection has unsent output.
     pub(crate) fn has_output(&self) -> bool {
         !self.output.is_empty() || (self.socket.has_unsent() && !self.cannot_write)
     }
 
-    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`].
+    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`], and a
+    /// large command as [`Incoming`].
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
         let lists = self.session.memory();
         let input = self.input.len() + self.input.room();
         let ranges = self.parser.held();
+
+        let is_trusted = self.session.authenticated && self.session.import.is_none();
+        let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
+        let may_evict = is_trusted && self.input.has_large_command();
+        self.incoming.set(if may_evict { input + awaited } else { 0 });
+
         // The large strings in the output are shared with the keys.
         self.uncounted.set(occupied(input) + self.output.allocated() + ranges);
         let fixed =

@@ -1,10 +1,16 @@
 //! Client limits: output buffer, memory and idle timeout.
 //!
-//! Memory (`maxmemory-clients`): each connection's bytes are counted whenever it was read or
-//! written; each loop keeps the sum of its own and publishes it once an iteration. About every 100
-//! ms, and as soon as its own sum has grown by 64 KB, a loop adds up the sums of all. When they are
-//! above the limit it closes the largest clients, across all loops, until the rest fits; clients
-//! with NO-EVICT are exempt.
+//! Memory: each connection's bytes are counted whenever it was read or written, and each loop keeps
+//! the sum of its own. About every 100 ms, and as soon as its own sum has grown, a loop adds up the sums
+//! of all. That also happens between two turns, so one iteration cannot exceed a limit by much.
+//!
+//! | if the clients hold | then |
+//! |---|---|
+//! | more than `maxmemory-clients` | The largest are closed, across all loops, until the rest fits. |
+//! | more than the memory pool has left | Memory is *short*: clients that do not read get no further replies ([`super::connection`]). |
+//! | the pool's reserve | The largest are closed, because otherwise the kernel would kill the server. |
+//!
+//! Clients with NO-EVICT are never closed.
 //!
 //! Output (`client-output-buffer-limit`): checked after a partial write, and once a second for
 //! clients that neither read nor send.
@@ -15,6 +21,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::pool;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
 use ochre_engine::state::clients::{
@@ -23,9 +30,14 @@ use ochre_engine::state::clients::{
 use ochre_engine::state::mailbox::Message;
 
 use super::{EventLoop, shown};
+use crate::process::log;
 
-/// Growth of an event loop's client memory, in bytes, that triggers an immediate check.
+/// Growth of an event loop's client memory, in bytes, that triggers a check of `maxmemory-clients`.
 const GROWTH: i64 = 64 << 10;
+/// The buffered bytes from which a client's memory is checked right after its turn.
+const LARGE_BUFFERS: usize = 16 << 10;
+/// The least memory of a client that is closed to save the process, in bytes. An idle one has less.
+const WORTH_CLOSING: u64 = 32 << 10;
 /// Interval between regular client memory checks, in milliseconds.
 const POLL_INTERVAL_MS: i64 = 100;
 /// Idle seconds before a client's spare buffers are freed. Redis and Valkey use 2 to 5 seconds.
@@ -93,12 +105,13 @@ impl EventLoop {
         }
 
         let pending = connection.output.pending() as u64;
-        connection.session.info.output_bytes.store(pending, Ordering::Relaxed);
+        let unsent = connection.unsent_bytes(self.engine);
+        connection.session.info.output_bytes.store(unsent, Ordering::Relaxed);
         let now = self.worker.now.steady_ms / 1000;
         let over = is_over(&limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
-            crate::process::log::warning(&format!(
+            log::warning(&format!(
                 "Client {} closed for overcoming of output buffer limits.",
                 shown(&connection.session.info)
             ));
@@ -117,34 +130,76 @@ impl EventLoop {
         // Queued commands are reported separately and added by `memory_of`.
         let queued = info.multi_bytes.load(Ordering::Relaxed);
         info.memory.store((bytes as u64).saturating_sub(queued), Ordering::Release);
-        info.output_bytes.store(connection.output.pending() as u64, Ordering::Relaxed);
+        info.output_bytes.store(connection.unsent_bytes(self.engine), Ordering::Relaxed);
     }
 
-    /// Publishes this loop's client memory after an iteration, and checks the global limit when
-    /// due.
+    /// Checks the memory of all clients after a turn or a push that has left much in the buffers.
+    #[inline]
+    pub(super) fn bound_buffers(&mut self, index: usize) {
+        let Some(connection) = self.io.connections.here(index) else { return };
+        if connection.buffered_bytes() <= LARGE_BUFFERS {
+            return;
+        }
+
+        // A client must not be closed for replies that its socket would take.
+        let is_tight = self.worker.runtime.client_memory_max.is_some()
+            || self.shared.is_short_of_memory.load(Ordering::Relaxed);
+        if is_tight && !connection.stuck {
+            self.flush(index);
+        } else {
+            self.count_memory(index);
+        }
+        self.watch_memory();
+    }
+
+    /// Publishes this loop's client memory, and checks that of all loops when due.
     pub(super) fn watch_memory(&mut self) {
         let sums = &self.shared.client_memory;
         let sum = self.io.memory.sum;
         sums[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
-        let Some(limit) = self.worker.runtime.client_memory_max else { return };
+
+        let limit = self.worker.runtime.client_memory_max;
+        let step = if limit.is_some() { GROWTH } else { pool::step() as i64 };
         let now = self.worker.now.steady_ms;
-        self.io.memory.checked_total = self.io.memory.checked_total.min(sum);
-        let grown = sum - self.io.memory.checked_total > GROWTH;
-        if !grown && now - self.io.memory.checked_ms < POLL_INTERVAL_MS {
+        let watch = &mut self.io.memory;
+        watch.checked_total = watch.checked_total.min(sum);
+        if sum - watch.checked_total <= step && now - watch.checked_ms < POLL_INTERVAL_MS {
             return;
         }
-        self.io.memory.checked_total = sum;
-        self.io.memory.checked_ms = now;
-        let all: i64 = sums.iter().map(|sum| sum.load(Ordering::Relaxed)).sum();
-        if all > limit {
-            self.evict_clients(all, limit);
+        watch.checked_total = sum;
+        watch.checked_ms = now;
+
+        let mut all: i64 = sums.iter().map(|sum| sum.load(Ordering::Relaxed)).sum();
+        if let Some(limit) = limit.filter(|limit| all > *limit) {
+            for client in self.evict_clients(all, limit, 0) {
+                log::verbose(&format!("Evicting client: {client}"));
+            }
+            all -= sum - self.io.memory.sum;
+        }
+        // Clients with NO-EVICT may still be above that limit.
+        self.watch_pool(all);
+    }
+
+    /// Compares the memory of `all` clients with what the process has left.
+    fn watch_pool(&mut self, all: i64) {
+        // A measurement costs system calls, and the pool's reserve covers one step.
+        let held = usize::try_from(all).unwrap_or(0);
+        let is_short = held > pool::step() && pool::spare(0) < held;
+        if self.shared.is_short_of_memory.load(Ordering::Relaxed) != is_short {
+            self.shared.is_short_of_memory.store(is_short, Ordering::Relaxed);
+        }
+
+        if is_short && let deficit @ 1.. = pool::deficit() {
+            for client in self.evict_clients(all, all - deficit as i64, WORTH_CLOSING) {
+                log::warning(&format!("Closing client {client}: the server has no memory left."));
+            }
         }
     }
 
-    /// Disconnects the largest clients until the rest fit in `limit`. `published` is the total of
-    /// all event loops.
+    /// Disconnects the largest clients that have at least `least_bytes`, until the rest fit in `limit`.
+    /// `published` is the total of all event loops. Returns the clients' descriptions for the log.
     #[cold]
-    fn evict_clients(&mut self, published: i64, limit: i64) {
+    fn evict_clients(&mut self, published: i64, limit: i64, least_bytes: u64) -> Vec<String> {
         // Recompute the total: other loops may have closed clients since publishing, and clients
         // that are already closing do not count.
         let mut clients: Vec<(u64, Arc<ClientInfo>)> = self
@@ -160,11 +215,13 @@ impl EventLoop {
         // Eviction is irreversible, so use the smaller total and ignore a transient peak.
         let mut excess = listed.min(published) - limit;
 
-        clients.retain(|(_, info)| !info.has_flag(FLAG_NO_EVICT));
+        clients.retain(|(bytes, info)| *bytes >= least_bytes && !info.has_flag(FLAG_NO_EVICT));
         clients.sort_by_key(|(bytes, info)| (Reverse(*bytes), info.id));
+
+        let mut evicted = Vec::new();
         for (bytes, info) in clients {
             if excess <= 0 {
-                return;
+                break;
             }
             excess -= bytes as i64;
             // Another event loop may have chosen the same client.
@@ -172,7 +229,7 @@ impl EventLoop {
                 continue;
             }
 
-            crate::process::log::verbose(&format!("Evicting client: {}", shown(&info)));
+            evicted.push(shown(&info));
             self.engine.stats(self.worker.index).evicted_clients += 1;
             if let Some(index) = self.io.connections.index_of(info.id) {
                 self.close(index);
@@ -180,6 +237,7 @@ impl EventLoop {
                 self.engine.send_to(&info.recipient, Message::Kill { client: info.id });
             }
         }
+        evicted
     }
 
     /// Once a second: closes clients that have been idle for too long or do not read, frees the
@@ -217,11 +275,16 @@ impl EventLoop {
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
             let waits = session.is_waiting() || session.monitor;
             if timeout > 0 && idle > timeout && !waits {
-                crate::process::log::verbose("Closing idle client");
+                log::verbose("Closing idle client");
                 self.close(index);
                 continue;
             }
 
+            // The shortage that a backlog waits for may have ended.
+            if connection.has_backlog && !connection.unread {
+                connection.unread = true;
+                self.io.unread.push(index);
+            }
             if idle >= IDLE_S {
                 connection.release_rooms();
             }

@@ -58,7 +58,8 @@ pub(crate) struct Maintenance {
 
 /// Whether a limit is set, and memory is above it.
 fn over_maxmemory(worker: &Worker) -> bool {
-    worker.runtime.maxmemory > 0 && ochre_base::memory::counted() > worker.runtime.maxmemory
+    let maxmemory = worker.runtime.maxmemory;
+    maxmemory > 0 && ochre_base::memory::counted() > ochre_base::memory::eviction_target(maxmemory)
 }
 
 impl Maintenance {

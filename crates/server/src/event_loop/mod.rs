@@ -39,7 +39,7 @@ mod waiting;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -84,6 +84,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const INSPECTION_MS: i64 = 1000;
 /// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
 const AWAY_MS: u64 = 100;
+/// Time between two attempts of a starved connection, in milliseconds.
+const STARVED_RETRY_MS: i64 = 10;
 /// Poll timeout of a dormant loop, which only waits for a message.
 const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Retry interval for flushing replies at shutdown.
@@ -108,6 +110,8 @@ pub(crate) struct Shared {
     pub(crate) balancer: Mutex<Balancer>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
+    /// The clients hold more memory than the pool has left: see [`limits`].
+    pub(crate) is_short_of_memory: AtomicBool,
     /// Path of the Unix socket, reported as the address of its clients.
     pub(crate) unix_path: String,
     /// The thread pool of the event loops.
@@ -222,7 +226,7 @@ struct Io {
     inspected_ms: i64,
     /// Listeners that may have more connections, and when to retry, in steady milliseconds.
     unaccepted: Vec<(usize, i64)>,
-    /// Timeouts of blocked clients: deadline in steady milliseconds and client ID.
+    /// Timeouts of blocked clients, and retries of starved ones: time in steady milliseconds and client ID.
     timers: BTreeSet<(i64, u64)>,
     /// Clients held back by a pause.
     paused: VecDeque<u64>,
@@ -399,6 +403,7 @@ impl EventLoop {
         }
 
         let mut examined = 0;
+        let mut read_at_feed = self.traffic.net_in;
         // After a takeover this thread has an empty `Io`, which ends the loop.
         while !self.io.ready.is_empty() {
             if examined == 0 {
@@ -430,6 +435,7 @@ impl EventLoop {
             }
             if ready.read || ready.closed {
                 self.readable(index);
+                self.feed_between_turns(&mut read_at_feed);
             }
         }
     }
@@ -452,6 +458,7 @@ impl EventLoop {
                 connection.memory();
                 drop(working);
                 self.note_output(index);
+                self.bound_buffers(index);
             }
         }
 
@@ -554,6 +561,13 @@ impl EventLoop {
         let client = connection.session.id();
 
         match &connection.session.wait {
+            None if connection.is_starved() => {
+                self.io.timers.insert((self.worker.now.steady_ms + STARVED_RETRY_MS, client));
+                // The maintenance goes on with the eviction.
+                if let Some(maintenance) = &mut self.io.maintenance {
+                    maintenance.run_soon();
+                }
+            }
             None if connection.unread && !connection.session.close_after_reply => {
                 self.io.unread.push(index);
             }
@@ -578,6 +592,8 @@ impl EventLoop {
             // A client that has closed only its sending side still reads its replies.
             self.flush(index);
             self.close_after_release(index);
+        } else {
+            self.bound_buffers(index);
         }
     }
 
@@ -625,7 +641,10 @@ impl EventLoop {
         let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
         let next = connection.flush(flushed, &mut self.traffic);
-        if connection.cannot_write && !connection.session.is_waiting() {
+        let may_go_on =
+            connection.has_backlog && !connection.unread && connection.output.is_empty();
+        if may_go_on || (connection.cannot_write && !connection.session.is_waiting()) {
+            connection.unread = true;
             self.io.unread.push(index);
         }
         let stuck = connection.stuck || connection.is_listed_as_held;

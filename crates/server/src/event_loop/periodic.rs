@@ -12,6 +12,7 @@ use super::{EventLoop, INSPECTION_MS, Shared, ThreadResources, replicas};
 use crate::event_loop::maintenance::Maintenance;
 use crate::persist::aof::holds;
 use crate::persist::save;
+use crate::process::container;
 
 /// Tracked keys evicted per step when the tracking tables are full.
 const TRACKED_KEYS: usize = 10_000;
@@ -27,6 +28,7 @@ impl EventLoop {
             self.check_replicas();
             if self.worker.index == 0 {
                 self.engine.measure(self.worker.now.mono_us);
+                container::follow_limit(self.engine, &self.worker.runtime.settings);
                 recording::record(self.engine, self.worker.now);
                 eviction::tune_curve(self.engine, &self.worker);
                 let tls = &self.worker.runtime.settings.tls;

@@ -6,8 +6,12 @@
 //! transfer. The RDB file is unlinked before it is sent, so it is never left behind.
 //!
 //! A diskless transfer runs at the speed of its slowest replica; one that stalls for `repl-timeout`
-//! is disconnected. As in Redis, the command stream starts only after the replica acknowledges the
-//! load. Otherwise its first acknowledgement would be ambiguous.
+//! without a sign of life is disconnected. An Ochre replica gets the stream beside the snapshot
+//! ([`interleave`]). For others the stream starts only after they acknowledge the load, as in Redis.
+//! Otherwise their first acknowledgement would be ambiguous.
+//!
+//! Replicas are fed at the end of an iteration. A long one also feeds them between the clients' turns,
+//! because it can write more than a socket holds.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;
@@ -20,6 +24,7 @@ use ochre_engine::state::replicas::{GroupLink, Replica};
 use ochre_engine::state::slot_migration::Side;
 use ochre_engine::state::transfer::Taken;
 use ochre_engine::worker::Worker;
+use ochre_replication::interleave::{self, Frame};
 
 use super::{EventLoop, Shared};
 use crate::event_loop::connection::Connection;
@@ -27,8 +32,13 @@ use crate::process::log;
 
 /// Target size of a replica's output buffer.
 pub(super) const FILL: usize = 256 << 10;
-/// Maximum fill-and-write rounds per replica and iteration.
-const ROUNDS: usize = 16;
+/// The most bytes that a replica gets at a time, beyond those that the log has grown by.
+const CATCH_UP: u64 = 4 << 20;
+/// The bytes that are read from clients, or logged, between two feeds within an iteration.
+const FEED_EVERY: u64 = 512 << 10;
+/// The multiple of `repl-timeout` for which a replica that shows signs of life may stall a transfer.
+/// It is limited, because no other snapshot can begin meanwhile.
+const BUSY_TIMEOUTS: i64 = 5;
 /// Maximum log bytes that a busy event loop batches before sending to replicas.
 const GATHERED: u64 = 64 << 10;
 /// Maximum batching delay before sending to replicas, in nanoseconds.
@@ -58,36 +68,45 @@ impl EventLoop {
         state.offset = snapshot.offset;
         self.engine.log.pin(client, snapshot.offset);
 
+        let options = &session.replconf_options;
+        let may_interleave = self.worker.runtime.settings.replica.interleaves
+            && snapshot.announces
+            && !options.rdb_only;
+        let offer = options.stream_offer.filter(|_| may_interleave);
+        let budget = offer.and_then(|offer| offer.budget(ochre_base::memory::counted() as u64));
+        state.interleaves_until = budget.map(|it| snapshot.offset.saturating_add(it.0));
+
         let out = output.buffer();
         if snapshot.announces {
-            let relation = session.replconf_options.relation.map(|it| format!(" {}", it.name()));
-            let relation = relation.unwrap_or_default();
-            let grant =
-                session.replconf_options.grant.map(|it| format!(" {it}")).unwrap_or_default();
-            let line = format!(
-                "+FULLRESYNC {} {}{relation}{grant}\r\n",
-                snapshot.history, snapshot.offset
-            );
-            out.extend_from_slice(line.as_bytes());
+            let mut words = vec![format!("+FULLRESYNC {} {}", snapshot.history, snapshot.offset)];
+            words.extend(options.relation.map(|it| it.name().to_owned()));
+            words.extend(options.grant.map(|it| it.to_string()));
+            words.extend(budget.map(|it| it.to_string()));
+            out.extend_from_slice((words.join(" ") + "\r\n").as_bytes());
         }
 
         // Only Ochre's replicas send a lineage, and only they find the definitions in the snapshot.
-        if session.replconf_options.lineage.is_none() && !session.replconf_options.rdb_only {
+        if options.lineage.is_none() && !options.rdb_only {
             self.engine.services.repeat_definitions();
         }
 
         state.took_ms = self.worker.now.steady_ms;
-        state.feed_source = match snapshot.form {
+        let header;
+        (header, state.feed_source) = match snapshot.form {
             Form::File { file, bytes } => {
-                out.extend_from_slice(format!("${bytes}\r\n").as_bytes());
                 state.replica.in_bulk.store(true, Ordering::Relaxed);
-                FeedSource::File(file)
+                (format!("${bytes}\r\n"), FeedSource::File(file))
             }
             Form::Stream { reader, mark } => {
-                out.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
-                FeedSource::Stream(reader)
+                (format!("$EOF:{mark}\r\n"), FeedSource::Stream(reader))
             }
         };
+
+        let push_header = |out: &mut Vec<u8>| out.extend_from_slice(header.as_bytes());
+        match budget {
+            Some(_) => interleave::push(out, Frame::Snapshot, push_header),
+            None => push_header(out),
+        }
     }
 
     /// Propagates new log data to the replicas of all event loops. A busy loop batches first,
@@ -101,15 +120,41 @@ impl EventLoop {
         }
     }
 
+    /// Feeds the replicas if the clients' turns have brought much since the last time. `read_at_feed`
+    /// is this iteration's input at that time, in bytes.
+    #[inline]
+    pub(super) fn feed_between_turns(&mut self, read_at_feed: &mut u64) {
+        if self.engine.replicas.count() == 0 || !self.has_loop() {
+            return;
+        }
+        let read = self.traffic.net_in.saturating_sub(*read_at_feed);
+        if read.max(self.unfed_bytes()) < FEED_EVERY {
+            return;
+        }
+        *read_at_feed = self.traffic.net_in;
+
+        // A full socket may have room again, but its event comes only after the iteration.
+        for client in self.io.replicas.clone() {
+            if let Some(index) = self.io.connections.index_of(client) {
+                self.flush(index);
+            }
+        }
+        self.propagate(true, self.shared.clock.ticks_ns());
+    }
+
+    /// The bytes by which the log has grown since this loop last fed replicas.
+    fn unfed_bytes(&self) -> u64 {
+        self.engine.log.end().saturating_sub(self.io.fed.0)
+    }
+
     /// Whether unsent log data is small and recent enough to keep batching.
     fn may_gather(&self, now_ns: u64) -> bool {
         let replicas = &self.engine.replicas;
         if replicas.count() == 0 || replicas.are_awaited() || self.engine.group.is_on() {
             return false;
         }
-        let (end, at_ns) = self.io.fed;
-        let new = self.engine.log.end().saturating_sub(end);
-        (1..GATHERED).contains(&new) && now_ns.saturating_sub(at_ns) < GATHERED_NS
+        (1..GATHERED).contains(&self.unfed_bytes())
+            && now_ns.saturating_sub(self.io.fed.1) < GATHERED_NS
     }
 
     /// Fills the output buffers of this loop's replicas. Returns true if more data can be sent
@@ -125,6 +170,7 @@ impl EventLoop {
             let before = self.sent_offset(index);
             more |= self.feed(index);
             self.update_write_limit(index, before.unwrap_or(u64::MAX));
+            self.count_memory(index);
         }
         more
     }
@@ -150,7 +196,7 @@ impl EventLoop {
         let epoch = self.engine.history.epoch();
         let now_ms = self.worker.now.steady_ms;
 
-        for _ in 0..ROUNDS {
+        for _ in 0..(CATCH_UP + self.unfed_bytes()) / FILL as u64 {
             let Some(connection) = self.io.connections.here(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
                 log::notice(&format!(
@@ -256,10 +302,12 @@ impl EventLoop {
             let has_gone = |link: &GroupLink| {
                 group::with(self.engine, |machine| !machine.is_live(link.handshake.status.id))
             };
+            let stalled_ms = now_ms - state.took_ms;
             let is_stalled = streams
                 && connection.stuck
-                && (now_ms - state.took_ms > timeout_ms
-                    || now_ms - state.took_ms > GROUP_STALL_MS
+                && (stalled_ms.min(silent_ms) > timeout_ms
+                    || stalled_ms > BUSY_TIMEOUTS * timeout_ms
+                    || stalled_ms > GROUP_STALL_MS
                         && replica.group_link.as_ref().is_some_and(has_gone));
 
             if online && replica.acknowledges && silent_ms > timeout_ms {
@@ -336,45 +384,9 @@ fn fill(
     out: &mut Vec<u8>,
 ) -> Result<usize, ()> {
     let before = out.len();
-    match &mut state.feed_source {
-        FeedSource::Nothing => {}
-        FeedSource::File(file) => {
-            file.by_ref().take(room as u64).read_to_end(out).map_err(drop)?;
-            if out.len() == before && room > 0 {
-                state.feed_source = FeedSource::Log;
-                mark_online(&state.replica, now_ms);
-                log::notice(&format!(
-                    "Synchronization with replica {} succeeded",
-                    name(&state.replica)
-                ));
-                return fill(engine, state, room, now_ms, out);
-            }
-        }
-        FeedSource::Stream(reader) => match reader.take(room, out) {
-            Taken::Bytes(_) => {}
-            Taken::Failed => {
-                log::warning(&format!(
-                    "Disconnecting replica {}: its RDB transfer failed",
-                    name(&state.replica)
-                ));
-                return Err(());
-            }
-            Taken::Over => end_stream(state, now_ms),
-        },
-        FeedSource::Acknowledgement { came: false } => {}
-        FeedSource::Acknowledgement { came: true } => {
-            state.feed_source = FeedSource::Log;
-            log::notice(&format!(
-                "Synchronization with replica {} succeeded",
-                name(&state.replica)
-            ));
-            return fill(engine, state, room, now_ms, out);
-        }
-        FeedSource::Log if state.rdb_only => {}
-        FeedSource::Log => {
-            state.offset = engine.log.read(state.offset, room, out).map_err(drop)?;
-            engine.log.pin(state.replica.client, state.offset);
-        }
+    match state.interleaves_until {
+        Some(until) => fill_interleaved(engine, state, until, room, now_ms, out)?,
+        None => fill_in_order(engine, state, room, now_ms, out)?,
     }
 
     let filled = out.len() - before;
@@ -384,6 +396,90 @@ fn fill(
     Ok(filled)
 }
 
+/// Appends the snapshot, and the log after it.
+fn fill_in_order(
+    engine: &Engine,
+    state: &mut ReplicaState,
+    room: usize,
+    now_ms: i64,
+    out: &mut Vec<u8>,
+) -> Result<(), ()> {
+    if read_snapshot(state, room, out)? {
+        mark_online(&state.replica, now_ms);
+        if state.rdb_only || matches!(state.feed_source, FeedSource::File(_)) {
+            start_log(state);
+        } else {
+            await_acknowledgement(state);
+        }
+    }
+    if matches!(state.feed_source, FeedSource::Acknowledgement { came: true }) {
+        start_log(state);
+    }
+
+    if matches!(state.feed_source, FeedSource::Log) && !state.rdb_only {
+        read_log(engine, state, room, out)?;
+    }
+    Ok(())
+}
+
+/// Appends a frame of the log, up to the offset `until`, and one of the snapshot.
+fn fill_interleaved(
+    engine: &Engine,
+    state: &mut ReplicaState,
+    until: u64,
+    room: usize,
+    now_ms: i64,
+    out: &mut Vec<u8>,
+) -> Result<(), ()> {
+    // The log goes first, but leaves the snapshot an eighth, so that the transfer ends under any load.
+    let end = out.len() + room;
+    let log_room = (until - state.offset).min((room - room / 8) as u64) as usize;
+    interleave::push(out, Frame::Stream, |out| read_log(engine, state, log_room, out))?;
+
+    let room = end.saturating_sub(out.len());
+    if interleave::push(out, Frame::Snapshot, |out| read_snapshot(state, room, out))? {
+        interleave::push_end(out);
+        state.interleaves_until = None;
+        mark_online(&state.replica, now_ms);
+        start_log(state);
+    }
+    Ok(())
+}
+
+/// Appends up to `room` bytes of the snapshot, if one is being sent. Returns true once it is all sent.
+fn read_snapshot(state: &mut ReplicaState, room: usize, out: &mut Vec<u8>) -> Result<bool, ()> {
+    match &mut state.feed_source {
+        FeedSource::File(file) => {
+            let bytes = file.by_ref().take(room as u64).read_to_end(out).map_err(drop)?;
+            Ok(bytes == 0 && room > 0)
+        }
+        FeedSource::Stream(reader) => match reader.take(room, out) {
+            Taken::Bytes(_) => Ok(false),
+            Taken::Over => Ok(true),
+            Taken::Failed => {
+                log::warning(&format!(
+                    "Disconnecting replica {}: its RDB transfer failed",
+                    name(&state.replica)
+                ));
+                Err(())
+            }
+        },
+        FeedSource::Nothing | FeedSource::Acknowledgement { .. } | FeedSource::Log => Ok(false),
+    }
+}
+
+/// Appends up to `room` bytes of the log.
+fn read_log(
+    engine: &Engine,
+    state: &mut ReplicaState,
+    room: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), ()> {
+    state.offset = engine.log.read(state.offset, room, out).map_err(drop)?;
+    engine.log.pin(state.replica.client, state.offset);
+    Ok(())
+}
+
 /// Marks a replica as online, although it still has to load the RDB.
 fn mark_online(replica: &Replica, now_ms: i64) {
     replica.acknowledged_ms.store(now_ms, Ordering::Relaxed);
@@ -391,13 +487,14 @@ fn mark_online(replica: &Replica, now_ms: i64) {
     replica.online.store(true, Ordering::Relaxed);
 }
 
-/// Finishes a diskless transfer once the whole RDB is in the replica's output.
-fn end_stream(state: &mut ReplicaState, now_ms: i64) {
-    mark_online(&state.replica, now_ms);
-    if state.rdb_only {
-        state.feed_source = FeedSource::Log;
-        return;
-    }
+/// Goes on with the log after the snapshot.
+fn start_log(state: &mut ReplicaState) {
+    state.feed_source = FeedSource::Log;
+    log::notice(&format!("Synchronization with replica {} succeeded", name(&state.replica)));
+}
+
+/// Holds the log back after a diskless transfer, until the replica has loaded the snapshot.
+fn await_acknowledgement(state: &mut ReplicaState) {
     state.feed_source = FeedSource::Acknowledgement { came: false };
     log::notice(&format!(
         "Streamed RDB transfer with replica {} succeeded (socket). Waiting for REPLCONF ACK from \

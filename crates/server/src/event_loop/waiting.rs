@@ -81,7 +81,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends the waits and handshakes that have timed out.
+    /// Ends the waits and handshakes that have timed out, and lets starved connections try again.
     pub(super) fn run_timers(&mut self) {
         while let Some(&(at, client)) = self.io.timers.first()
             && at <= self.worker.now.steady_ms
@@ -92,6 +92,8 @@ impl EventLoop {
             let deadline = connection.session.blocked().and_then(|blocked| blocked.deadline);
             if connection.handshake_until.is_some() {
                 self.refuse_handshake(index, "TLS handshake timed out");
+            } else if connection.is_starved() {
+                self.readable(index);
             } else if deadline == Some(at) && connection.session.info.claim_wait() {
                 self.end_block(index, Unblocked::TimedOut);
             }

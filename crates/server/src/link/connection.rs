@@ -4,6 +4,11 @@
 //! ([`super::transfer`]) and applies the stream. Reads and writes block for at most [`TIMEOUT`], so
 //! timers and requests are checked several times a second.
 //!
+//! **A full synchronization** keeps the link thread busy for long: it flushes, loads, compresses and
+//! syncs files. So a second thread attends to the connection meanwhile ([`attend`]). It sends the signs of
+//! life, and reads the stream into a [`StreamBuffer`]. That buffer is applied even if the connection has
+//! broken, because the primary no longer has those bytes.
+//!
 //! **Keeping up.** A batch has the bytes that have arrived, up to about [`READ_SIZE`]. Further data
 //! waits in the kernel's buffer. A small batch runs on this thread, beside the loops that serve
 //! readers. A large one shows a lag, and runs on several ([`ochre_engine::request::parallel`]).
@@ -17,9 +22,10 @@
 use std::convert::Infallible;
 use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ochre_base::pool;
 use ochre_base::trace::{self, Trace};
 use ochre_engine::actions::{failover, group, history, replication};
 use ochre_engine::engine::Engine;
@@ -31,15 +37,18 @@ use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::{Incoming, LinkState};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::{Stream, is_silence};
+use ochre_os::sync::Mutex;
 use ochre_os::thread;
 use ochre_replication::group::{Machine, NodeId};
+use ochre_replication::interleave::StreamBuffer;
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Link, Progress, Received, ReplicaHandshake};
 
+use super::Services;
 use super::error::LinkError;
 use super::pseudo_client::pseudo_client;
 use super::safety_copy::SafetyCopy;
-use super::{Services, transfer};
+use super::transfer::{self, FullSync};
 use crate::process::log;
 
 /// The timeout of a read or write, after which timers and requests are checked.
@@ -54,8 +63,10 @@ const PAUSED_MAX: usize = 64 << 20;
 const READ_SIZE: usize = WINDOW_BYTES;
 /// The size of a read after which more data has probably arrived. TLS returns no more at a time.
 const LARGE_READ: usize = 16 << 10;
-/// Input buffer capacity retained between batches.
+/// Input buffer capacity retained between batches. No more is read ahead of a load.
 const INPUT_CAPACITY: usize = 1 << 20;
+/// The time between two visits of the thread that attends to a connection, while nothing arrives.
+const ATTEND_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Resources of the link thread.
 pub(super) struct LinkContext {
@@ -64,24 +75,33 @@ pub(super) struct LinkContext {
     pub(super) lazy_free: LazyFree,
 }
 
-/// One connection with the primary.
-pub(super) struct PrimaryConnection<'w> {
-    pub(super) context: &'w LinkContext,
-    /// The role version that this connection belongs to.
-    pub(super) version: u64,
+/// This replica's data, as the link thread knows it from one connection to the next.
+pub(super) struct OwnData<'w> {
+    pub(super) lineage: &'w Lineage,
     /// Whether a partial resync is possible.
     pub(super) resumable: &'w mut bool,
+    pub(super) safety_copy: &'w mut SafetyCopy,
+}
+
+/// One connection with the primary.
+pub(super) struct PrimaryConnection<'w> {
+    context: &'w LinkContext,
+    /// The role version that this connection belongs to.
+    version: u64,
     /// The ID in the handshake, if this node takes part in synchronous replication.
     group_id: Option<NodeId>,
     /// The term that the primary has granted, or 0 for none; `None` during the handshake.
     term: Option<u64>,
-    safety_copy: &'w mut SafetyCopy,
     stream: Stream,
     link: Link,
     /// Bytes to send.
     out: Vec<u8>,
     /// Bytes received but not yet consumed.
     input: Vec<u8>,
+    /// The stream that comes beside a snapshot, until all of it has been applied.
+    buffer: Option<StreamBuffer>,
+    /// The error of a read ahead. It counts once the input before it has been used.
+    read_error: Option<LinkError>,
     block: Box<[u8]>,
     info: Arc<ClientInfo>,
 }
@@ -91,8 +111,6 @@ impl<'w> PrimaryConnection<'w> {
     pub(super) fn new(
         context: &'w LinkContext,
         version: u64,
-        resumable: &'w mut bool,
-        safety_copy: &'w mut SafetyCopy,
         stream: Stream,
         handshake: ReplicaHandshake,
     ) -> Self {
@@ -105,23 +123,23 @@ impl<'w> PrimaryConnection<'w> {
         Self {
             context,
             version,
-            resumable,
             group_id,
             term: None,
-            safety_copy,
             stream,
             link,
             out,
             input: Vec::new(),
+            buffer: None,
+            read_error: None,
             block: vec![0; READ_SIZE].into_boxed_slice(),
             info,
         }
     }
 
-    /// Synchronizes the data, which has this lineage, and applies the stream until the link fails.
-    pub(super) fn run(mut self, lineage: &Lineage) -> Result<Infallible, LinkError> {
+    /// Synchronizes the data, and applies the stream until the link fails.
+    pub(super) fn run(mut self, data: OwnData<'_>) -> Result<Infallible, LinkError> {
         // The connection is listed as a client while it follows, and must leave the list on any error.
-        let ended = self.synchronize(lineage).and_then(|()| self.follow());
+        let ended = self.synchronize(data).and_then(|()| self.follow());
         self.context.engine.clients.remove(self.info.id);
         ended
     }
@@ -220,14 +238,6 @@ impl<'w> PrimaryConnection<'w> {
         Progress { applied, synced, has_diverged: divergence.is_some(), held, received }
     }
 
-    /// Keeps the link to the primary alive until the safety copy allows dropping the old data.
-    pub(super) fn await_copy(&mut self) -> Result<(), LinkError> {
-        while !self.safety_copy.await_end(TIMEOUT) {
-            self.tick()?;
-        }
-        Ok(())
-    }
-
     /// Runs the link's periodic tasks.
     pub(super) fn tick(&mut self) -> Result<(), LinkError> {
         self.check()?;
@@ -236,8 +246,19 @@ impl<'w> PrimaryConnection<'w> {
         self.send()
     }
 
-    /// Sends the output. Waits up to `repl-timeout` for a primary that does not read.
+    /// Sends the output. A failure must not cost the buffered stream, so it is left to a later read.
     fn send(&mut self) -> Result<(), LinkError> {
+        match self.send_all() {
+            Err(LinkError::Io(_)) if self.link.is_streaming() && self.buffer.is_some() => {
+                self.out.clear();
+                Ok(())
+            }
+            sent => sent,
+        }
+    }
+
+    /// Waits up to `repl-timeout` for a primary that does not read.
+    fn send_all(&mut self) -> Result<(), LinkError> {
         if self.out.is_empty() {
             return Ok(());
         }
@@ -253,20 +274,88 @@ impl<'w> PrimaryConnection<'w> {
         Ok(())
     }
 
-    /// Waits briefly for input and returns the byte count.
+    /// Waits briefly for input. Returns the number of bytes that it has added to `input`.
     fn read(&mut self) -> Result<usize, LinkError> {
-        self.tick()?;
-        match read_available(&mut self.stream, &mut self.block) {
-            Ok(0) => Err(LinkError::Closed),
-            Ok(bytes) => {
-                self.input.extend_from_slice(&self.block[..bytes]);
-                self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
-                self.context.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
-                Ok(bytes)
-            }
-            Err(error) if is_silence(&error) => self.check_silence().map(|()| 0),
-            Err(error) => Err(error.into()),
+        if self.has_buffered_stream() {
+            // A timeout must not cost the buffer.
+            self.link.note_input(self.now_ms());
         }
+        self.tick()?;
+        let before = self.input.len();
+
+        if !self.take_buffered() {
+            if let Some(error) = self.read_error.take() {
+                return Err(error);
+            }
+            let read = read_available(&mut self.stream, &mut self.block);
+            if !self.store(read)? {
+                self.check_silence()?;
+            }
+        }
+        Ok(self.input.len() - before)
+    }
+
+    /// Whether the snapshot is loaded, and a part of the stream that came beside it is left.
+    fn has_buffered_stream(&self) -> bool {
+        self.link.is_streaming() && self.buffer.as_ref().is_some_and(|buffer| buffer.bytes() > 0)
+    }
+
+    /// After the load, moves a part of the buffered stream to `input`. Returns false if there is none.
+    fn take_buffered(&mut self) -> bool {
+        if !self.link.is_streaming() || self.buffer.is_none() {
+            return false;
+        }
+
+        // Otherwise the primary would hold the new writes until the whole buffer is applied.
+        self.read_ahead();
+        let chunk = self.buffer.as_mut().and_then(StreamBuffer::pop);
+        match &chunk {
+            Some(chunk) => self.input.extend_from_slice(chunk),
+            None => drop(self.buffer.take_if(|buffer| buffer.has_ended())),
+        }
+        chunk.is_some()
+    }
+
+    /// Stores what a read has put into `block`. Returns false if nothing has arrived.
+    fn store(&mut self, read: io::Result<usize>) -> Result<bool, LinkError> {
+        let bytes = match read {
+            Ok(0) => return Err(LinkError::Closed),
+            Ok(bytes) => bytes,
+            Err(error) if is_silence(&error) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        };
+
+        self.link.note_input(self.now_ms());
+        self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.context.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+
+        match &mut self.buffer {
+            Some(buffer) => buffer.receive(&self.block[..bytes], &mut self.input)?,
+            None => self.input.extend_from_slice(&self.block[..bytes]),
+        }
+        Ok(true)
+    }
+
+    /// Takes input that has arrived, without waiting, if there is room for it. Returns true if it did.
+    fn read_ahead(&mut self) -> bool {
+        let has_room = match &self.buffer {
+            // The data grows by the buffered writes, so it must find as much room again.
+            Some(buffer) if buffer.has_ended() => {
+                !buffer.is_full() && buffer.bytes() < pool::spare(0) as u64
+            }
+            _ => self.input.len() < INPUT_CAPACITY,
+        };
+        if !has_room || self.read_error.is_some() {
+            // The primary is not silent while this replica does not listen.
+            self.link.note_input(self.now_ms());
+            return false;
+        }
+
+        let read = read_at_once(&mut self.stream, &mut self.block);
+        self.store(read).unwrap_or_else(|error| {
+            self.read_error = Some(error);
+            false
+        })
     }
 
     /// Parses buffered input, reading more until an event occurs.
@@ -278,6 +367,9 @@ impl<'w> PrimaryConnection<'w> {
             match event {
                 Some(event) => return Ok((event, consumed)),
                 None if consumed > 0 => drop(self.input.drain(..consumed)),
+                None if self.buffer.as_ref().is_some_and(StreamBuffer::has_ended) => {
+                    return Err(LinkError::PayloadMissing);
+                }
                 None => drop(self.read()?),
             }
         }
@@ -315,7 +407,8 @@ impl<'w> PrimaryConnection<'w> {
     }
 
     /// Runs the handshake and synchronization, up to the start of the command stream.
-    fn synchronize(&mut self, lineage: &Lineage) -> Result<(), LinkError> {
+    fn synchronize(&mut self, data: OwnData<'_>) -> Result<(), LinkError> {
+        let OwnData { lineage, resumable, safety_copy } = data;
         let mut announced = None;
         loop {
             let (event, consumed) = self.next()?;
@@ -336,14 +429,31 @@ impl<'w> PrimaryConnection<'w> {
                     // Of a primary that has not compared the data, only the place is known.
                     let theirs = Lineage::at(id.clone(), Point::Logged(offset));
                     let relation = relation.unwrap_or_else(|| lineage.compare(&theirs));
-                    self.safety_copy.begin(engine, lineage, relation);
+                    safety_copy.begin(engine, lineage, relation);
                     announced = Some((id, offset));
+
+                    self.buffer = self.link.budget().map(StreamBuffer::new);
+                    if let Some(buffer) = &mut self.buffer {
+                        buffer.receive(&std::mem::take(&mut self.input), &mut self.input)?;
+                    }
                 }
                 Event::PayloadBegins { total } => {
                     let Some((id, offset)) = announced.take() else {
                         return Err(LinkError::PayloadTooEarly);
                     };
-                    transfer::receive(self, id, offset, total)?;
+                    let Self { context, version, .. } = *self;
+                    attend(self, |connection| {
+                        let mut sync =
+                            FullSync { context, version, resumable, safety_copy, connection };
+                        transfer::receive(&mut sync, id, offset, total)
+                    })?;
+                    if let Some(bytes @ 1..) = self.buffer.as_ref().map(StreamBuffer::bytes) {
+                        log::notice(&format!(
+                            "MASTER <-> REPLICA sync: Applying {bytes} bytes of the stream that \
+                             came beside the snapshot"
+                        ));
+                    }
+
                     let now_ms = self.now_ms();
                     self.link.loaded(self.progress(), now_ms, &mut self.out);
                     return Ok(());
@@ -441,6 +551,15 @@ impl<'w> PrimaryConnection<'w> {
             thread::sleep(SUSPENDED_POLL_INTERVAL);
             return Ok(0);
         }
+
+        // `input` ends with the connection, so the buffered stream stays where it is.
+        if self.has_buffered_stream() {
+            if !self.read_ahead() {
+                thread::sleep(ATTEND_INTERVAL);
+            }
+            self.link.note_input(self.now_ms());
+            return self.tick().map(|()| 0);
+        }
         self.read()
     }
 
@@ -484,20 +603,59 @@ impl<'w> PrimaryConnection<'w> {
     }
 }
 
+/// Runs `work`, while another thread keeps the connection alive and reads ahead.
+fn attend<'w>(
+    connection: &mut PrimaryConnection<'w>,
+    work: impl FnOnce(&Mutex<&mut PrimaryConnection<'w>>) -> Result<(), LinkError>,
+) -> Result<(), LinkError> {
+    let connection = Mutex::new(connection);
+    let is_done = AtomicBool::new(false);
+
+    let keep_alive = || {
+        while !is_done.load(Ordering::Relaxed) {
+            // A thread that holds the connection keeps it alive itself.
+            let has_read = connection.try_lock().is_some_and(|mut connection| {
+                let has_read = connection.read_ahead();
+                // The link thread meets the same error at its next tick.
+                connection.tick().is_ok() && has_read
+            });
+            if !has_read {
+                thread::sleep(ATTEND_INTERVAL);
+            }
+        }
+    };
+
+    thread::scope(|scope| {
+        scope.spawn("link-attend", keep_alive)?;
+        let result = work(&connection);
+        is_done.store(true, Ordering::Relaxed);
+        result
+    })
+}
+
+/// Reads the bytes that have arrived, without waiting for any.
+fn read_at_once(stream: &mut Stream, into: &mut [u8]) -> io::Result<usize> {
+    stream.socket().set_nonblocking(true)?;
+    let mut read = stream.read(into);
+
+    // TLS returns one record at a time. A closed or broken connection shows again at the next call.
+    while let Ok(filled @ 1..) = &mut read
+        && *filled < into.len()
+        && let Ok(bytes @ 1..) = stream.read(&mut into[*filled..])
+    {
+        *filled += bytes;
+    }
+    stream.socket().set_nonblocking(false)?;
+    read
+}
+
 /// Reads once, and after a large read also takes the further bytes that have arrived.
 fn read_available(stream: &mut Stream, into: &mut [u8]) -> io::Result<usize> {
-    let mut filled = stream.read(into)?;
+    let filled = stream.read(into)?;
     if filled < LARGE_READ || filled == into.len() {
         return Ok(filled);
     }
 
-    // A closed or broken connection shows again at the next call.
-    stream.socket().set_nonblocking(true)?;
-    while filled < into.len()
-        && let Ok(bytes @ 1..) = stream.read(&mut into[filled..])
-    {
-        filled += bytes;
-    }
-    stream.socket().set_nonblocking(false)?;
-    Ok(filled)
+    // An error shows again at the next call.
+    Ok(filled + read_at_once(stream, &mut into[filled..]).unwrap_or(0))
 }

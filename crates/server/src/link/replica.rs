@@ -17,7 +17,10 @@ use std::io;
 use std::time::Duration;
 
 use ochre_base::trace::{self, Trace};
+use ochre_base::{memory, pool};
 use ochre_config::Settings;
+use ochre_config::snapshot::DisklessLoad;
+use ochre_config::special::CLASS_REPLICA;
 use ochre_engine::actions::{failover, group, history, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LinkState, Primary};
@@ -26,11 +29,14 @@ use ochre_net::client::Stream;
 use ochre_os::net::{Socket, resolve};
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
 use ochre_replication::group::Machine;
+use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::Lineage;
 use ochre_replication::link::{Failure, ReplicaHandshake};
 
 use super::Services;
-use super::connection::{LinkContext, PrimaryConnection, SUSPENDED_POLL_INTERVAL, TIMEOUT};
+use super::connection::{
+    LinkContext, OwnData, PrimaryConnection, SUSPENDED_POLL_INTERVAL, TIMEOUT,
+};
 use super::error::LinkError;
 use super::safety_copy::SafetyCopy;
 use crate::process::log;
@@ -245,8 +251,8 @@ impl LinkThread {
 
         let Self { context, version, resumable, safety_copy, .. } = self;
         let resumable = resumable.get_or_insert(false);
-        PrimaryConnection::new(context, *version, resumable, safety_copy, stream, handshake)
-            .run(&lineage)
+        let data = OwnData { lineage: &lineage, resumable, safety_copy };
+        PrimaryConnection::new(context, *version, stream, handshake).run(data)
     }
 
     /// Decides whether to ask for a partial resync, and describes this replica for its primary.
@@ -291,6 +297,7 @@ impl LinkThread {
             group_status,
             is_catching_up,
             resume,
+            stream_offer: replica.interleaves.then(|| stream_offer(settings)),
         })
     }
 
@@ -330,6 +337,19 @@ impl LinkThread {
             Err(other) => Err(other),
         }
     }
+}
+
+/// The memory that this replica has for the stream during a full synchronization.
+fn stream_offer(settings: &Settings) -> Offer {
+    let output_limit = settings.output_limits[CLASS_REPLICA].hard_bytes;
+    let limits = [settings.replica.full_sync_buffer_bytes, output_limit];
+    let limit = limits.into_iter().find(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+
+    // The old data stays during the transfer. With `swapdb` it also stays during the load.
+    let spare = pool::spare(0) as u64;
+    let is_dropped = settings.replica.diskless_load != DisklessLoad::Swap;
+    let old_data = if is_dropped { memory::counted() as u64 } else { 0 };
+    Offer { limit: limit.min(spare), room: spare.saturating_add(old_data) }
 }
 
 fn connect(

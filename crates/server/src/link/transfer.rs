@@ -38,10 +38,12 @@ use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
 use ochre_engine::state::snapshots::Work;
 use ochre_keyspace::lock::ShardId;
+use ochre_os::sync::Mutex;
 use ochre_replication::lineage::Point;
 
-use super::connection::{LinkContext, PrimaryConnection};
+use super::connection::{LinkContext, PrimaryConnection, TIMEOUT};
 use super::error::LinkError;
+use super::safety_copy::SafetyCopy;
 use crate::persist::aof::directory;
 use crate::persist::load::{
     self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, TempKeyspace, load_functions,
@@ -57,15 +59,37 @@ const LONG_HEADER: usize = 1 << 20;
 /// Bytes of an RDB that are parsed before any is written to disk.
 const CHECKED: usize = 256 << 10;
 
+/// One full synchronization.
+pub(super) struct FullSync<'t, 'c, 'w> {
+    pub(super) context: &'w LinkContext,
+    /// The role version that the connection belongs to.
+    pub(super) version: u64,
+    /// Whether a partial resync is possible.
+    pub(super) resumable: &'t mut bool,
+    pub(super) safety_copy: &'t mut SafetyCopy,
+    /// Another thread uses the connection too, so it is locked only for single calls.
+    pub(super) connection: &'t Mutex<&'c mut PrimaryConnection<'w>>,
+}
+
+impl FullSync<'_, '_, '_> {
+    /// Waits until the safety copy allows dropping the old data. Fails if the link ends.
+    fn await_copy(&mut self) -> Result<(), LinkError> {
+        while !self.safety_copy.await_end(TIMEOUT) {
+            self.connection.lock().tick()?;
+        }
+        Ok(())
+    }
+}
+
 /// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
-    connection: &mut PrimaryConnection<'_>,
+    sync: &mut FullSync<'_, '_, '_>,
     id: String,
     offset: u64,
     total: Option<u64>,
 ) -> Result<(), LinkError> {
-    let engine = connection.context.engine;
-    connection.publish_incoming(Incoming { total_bytes: total, read_bytes: 0 });
+    let engine = sync.context.engine;
+    sync.connection.lock().publish_incoming(Incoming { total_bytes: total, read_bytes: 0 });
 
     let mode = engine.settings().replica.diskless_load;
     let is_in_group = engine.group.is_on();
@@ -81,36 +105,36 @@ pub(super) fn receive(
     log::notice(&format!("MASTER <-> REPLICA sync: receiving {size} from master to {to}"));
 
     if is_direct {
-        load_diskless(connection, id, offset, total, mode, is_in_group)
+        load_diskless(sync, id, offset, total, mode, is_in_group)
     } else {
-        load_from_disk(connection, id, offset, total)
+        load_from_disk(sync, id, offset, total)
     }
 }
 
 /// Loads the RDB straight from the socket.
 fn load_diskless(
-    connection: &mut PrimaryConnection<'_>,
+    sync: &mut FullSync<'_, '_, '_>,
     id: String,
     offset: u64,
     total: Option<u64>,
     mode: DisklessLoad,
     is_in_group: bool,
 ) -> Result<(), LinkError> {
-    let engine = connection.context.engine;
+    let engine = sync.context.engine;
     let mut ready = Vec::new();
     let mut is_complete = false;
     while !is_complete && ready.len() < header_size(&ready) {
-        is_complete = connection.read_snapshot(&mut ready)?;
+        is_complete = sync.connection.lock().read_snapshot(&mut ready)?;
     }
-    check_format(connection.context, &ready[..])?;
+    check_format(sync.context, &ready[..])?;
 
     let origin = Origin::read(&ready[..]);
     let from = Payload::Link { ready, at: 0, is_complete };
     let position = origin.position_at(id, offset);
     if mode == DisklessLoad::Swap && (is_in_group || !is_empty(engine)) {
-        swap(connection, from, total, position)?;
+        swap(sync, from, total, position)?;
     } else {
-        replace(connection, from, total, position)?;
+        replace(sync, from, total, position)?;
     }
     adopt_open_slots(engine, origin);
 
@@ -122,21 +146,21 @@ fn load_diskless(
 
 /// Writes the RDB to a file, and then loads that file.
 fn load_from_disk(
-    connection: &mut PrimaryConnection<'_>,
+    sync: &mut FullSync<'_, '_, '_>,
     id: String,
     offset: u64,
     total: Option<u64>,
 ) -> Result<(), LinkError> {
-    let engine = connection.context.engine;
+    let engine = sync.context.engine;
     let received = Received::create(&engine.settings().dir, total)?;
-    let received = to_file(connection, received)?;
+    let received = to_file(sync, received)?;
 
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.bytes;
-    replace(connection, Payload::File(file), Some(bytes), origin.position_at(id, offset))?;
+    replace(sync, Payload::File(file), Some(bytes), origin.position_at(id, offset))?;
     adopt_open_slots(engine, origin);
-    keep(connection, received);
+    keep(sync, received);
     Ok(())
 }
 
@@ -155,9 +179,9 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
 /// is only logged, because the data is in memory for the next save.
-fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
-    let engine = connection.context.engine;
-    let clock = &connection.context.services.clock;
+fn keep(sync: &FullSync<'_, '_, '_>, received: Replacement) {
+    let engine = sync.context.engine;
+    let clock = &sync.context.services.clock;
     let settings = &engine.settings();
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
@@ -168,7 +192,7 @@ fn keep(connection: &PrimaryConnection<'_>, received: Replacement) {
     // A running save holds the old data and must not overwrite this file.
     let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms / 1000);
     let dirty = engine.counters().dirty;
-    let is_logged = connection.context.services.aof.is_on();
+    let is_logged = sync.context.services.aof.is_on();
     let kept = received
         .commit(&settings.dbfilename)
         // The AOF holds the old data until it is restarted.
@@ -192,36 +216,33 @@ pub(super) fn is_empty(engine: &Engine) -> bool {
 }
 
 /// Receives the RDB, and checks its format: at its start, or throughout if its version is unknown.
-fn to_file(
-    connection: &mut PrimaryConnection<'_>,
-    mut file: Received,
-) -> Result<Replacement, LinkError> {
+fn to_file(sync: &mut FullSync<'_, '_, '_>, mut file: Received) -> Result<Replacement, LinkError> {
     let mut part = Vec::new();
     let mut is_complete = false;
     while !is_complete && part.len() < CHECKED {
-        is_complete = connection.read_snapshot(&mut part)?;
+        is_complete = sync.connection.lock().read_snapshot(&mut part)?;
     }
-    check_format(connection.context, &part[..])?;
+    check_format(sync.context, &part[..])?;
     let has_unknown_version = load::has_unknown_version(&part);
 
     file.write_all(&part)?;
     while !is_complete {
         part.clear();
-        is_complete = connection.read_snapshot(&mut part)?;
+        is_complete = sync.connection.lock().read_snapshot(&mut part)?;
         file.write_all(&part)?;
     }
 
     let file = file.finish()?;
     if has_unknown_version {
-        check_file(connection, File::open(file.path())?)?;
+        check_file(sync, File::open(file.path())?)?;
     }
     Ok(file)
 }
 
 /// Looks for unknown types in a whole file, while the old data is still served.
-fn check_file(connection: &mut PrimaryConnection<'_>, file: File) -> Result<(), LinkError> {
-    let context = connection.context;
-    let mut source = Source { connection, from: Payload::File(file), failure: None };
+fn check_file(sync: &mut FullSync<'_, '_, '_>, file: File) -> Result<(), LinkError> {
+    let context = sync.context;
+    let mut source = Source { sync, from: Payload::File(file), failure: None };
 
     check_format(context, &mut source)?;
     source.failure.map_or(Ok(()), Err)
@@ -244,21 +265,22 @@ enum Payload {
 }
 
 /// A reader of the RDB that keeps the link alive meanwhile.
-struct Source<'t, 'w> {
-    connection: &'t mut PrimaryConnection<'w>,
+struct Source<'t, 'c, 'w> {
+    sync: &'t FullSync<'t, 'c, 'w>,
     from: Payload,
     /// The reason reading failed.
     failure: Option<LinkError>,
 }
 
-impl Source<'_, '_> {
+impl Source<'_, '_, '_> {
     fn try_read(&mut self, into: &mut [u8]) -> Result<usize, LinkError> {
-        match self.connection.tick() {
+        let ticked = self.sync.connection.lock().tick();
+        match ticked {
             // The old data is gone, so a snapshot that has arrived is loaded even if the primary
             // has died. The next read from the link reports its failure.
             Ok(()) | Err(LinkError::Io(_) | LinkError::Killed) => {}
             Err(_)
-                if must_finish(self.connection.context.engine)
+                if must_finish(self.sync.context.engine)
                     && matches!(self.from, Payload::File(_)) => {}
             Err(other) => return Err(other),
         }
@@ -268,7 +290,7 @@ impl Source<'_, '_> {
                 if *at == ready.len() && !*is_complete {
                     ready.clear();
                     *at = 0;
-                    *is_complete = self.connection.read_snapshot(ready)?;
+                    *is_complete = self.sync.connection.lock().read_snapshot(ready)?;
                 }
                 let bytes = (ready.len() - *at).min(into.len());
                 into[..bytes].copy_from_slice(&ready[*at..*at + bytes]);
@@ -283,14 +305,14 @@ impl Source<'_, '_> {
         if let Payload::Link { ready, is_complete, .. } = &mut self.from {
             while !*is_complete {
                 ready.clear();
-                *is_complete = self.connection.read_snapshot(ready)?;
+                *is_complete = self.sync.connection.lock().read_snapshot(ready)?;
             }
         }
         Ok(())
     }
 }
 
-impl Read for Source<'_, '_> {
+impl Read for Source<'_, '_, '_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.try_read(into).map_err(|cause| {
             // The loader sees only an I/O error. The cause is kept, so that a lost link is not
@@ -331,20 +353,20 @@ impl Drop for Replacing {
 
 /// Loads an RDB into temporary databases, then swaps them in.
 fn swap(
-    connection: &mut PrimaryConnection<'_>,
+    sync: &mut FullSync<'_, '_, '_>,
     from: Payload,
     size: Option<u64>,
     position: Position,
 ) -> Result<(), LinkError> {
-    connection.await_copy()?;
+    sync.await_copy()?;
 
-    let engine = connection.context.engine;
-    let services = connection.context.services;
-    let lazy_free = connection.context.lazy_free.clone();
+    let engine = sync.context.engine;
+    let services = sync.context.services;
+    let lazy_free = sync.context.lazy_free.clone();
     let now = services.clock.now();
     let lazy = engine.settings().replica.lazy_flush;
 
-    let is_same = *connection.resumable && engine.history.id() == position.lineage.current.id;
+    let is_same = *sync.resumable && engine.history.id() == position.lineage.current.id;
     let loading = if is_same {
         engine.loading.begin_async()
     } else {
@@ -355,7 +377,7 @@ fn swap(
     trace::emit(|| Trace::FullSyncLoading);
     let aside = TempKeyspace::new(engine.shards.count());
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
-    let mut source = Source { connection, from, failure: None };
+    let mut source = Source { sync, from, failure: None };
     let result = match load::load_into(engine, &mut source, &options, Some(&aside)) {
         Ok((counts, _)) => source.drain().map(|()| counts),
         Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
@@ -374,10 +396,10 @@ fn swap(
         }
     };
 
-    let _batch = engine.primary_link.begin_batch(connection.version).ok_or(LinkError::Obsolete)?;
-    let replacing = discard_data(connection, &position)?;
+    let _batch = engine.primary_link.begin_batch(sync.version).ok_or(LinkError::Obsolete)?;
+    let replacing = discard_data(sync, &position)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
-    *connection.resumable = false;
+    *sync.resumable = false;
     apply::exchange(engine, &lazy_free, lazy, now, fresh, position);
 
     load::load_definitions(engine, &definitions);
@@ -389,7 +411,7 @@ fn swap(
         return Err(LinkError::Unreadable(why));
     }
 
-    *connection.resumable = true;
+    *sync.resumable = true;
     replacing.complete();
     report_counts(engine, counts);
     Ok(())
@@ -397,11 +419,8 @@ fn swap(
 
 /// Protects the files before the old data is dropped. Fails if the server is about to exit, or if
 /// its group needs more than the data at `position`.
-fn discard_data(
-    connection: &PrimaryConnection<'_>,
-    position: &Position,
-) -> Result<Replacing, LinkError> {
-    let engine = connection.context.engine;
+fn discard_data(sync: &FullSync<'_, '_, '_>, position: &Position) -> Result<Replacing, LinkError> {
+    let engine = sync.context.engine;
     if engine.shutdown.is_final() {
         return Err(LinkError::Obsolete);
     }
@@ -410,7 +429,7 @@ fn discard_data(
         return Err(LinkError::OlderSnapshot);
     }
     engine.loading.set_incomplete(true);
-    connection.context.services.aof.switch_off(engine);
+    sync.context.services.aof.switch_off(engine);
     Ok(Replacing { engine, is_complete: false })
 }
 
@@ -425,26 +444,25 @@ fn report_counts(engine: &Engine, counts: Counts) {
 
 /// Flushes the keyspace and loads an RDB in place.
 fn replace(
-    connection: &mut PrimaryConnection<'_>,
+    sync: &mut FullSync<'_, '_, '_>,
     from: Payload,
     size: Option<u64>,
     position: Position,
 ) -> Result<(), LinkError> {
-    connection.await_copy()?;
+    sync.await_copy()?;
 
-    let engine = connection.context.engine;
-    let services = connection.context.services;
-    let lazy_free = connection.context.lazy_free.clone();
+    let engine = sync.context.engine;
+    let services = sync.context.services;
+    let lazy_free = sync.context.lazy_free.clone();
     let now = services.clock.now();
     let lazy = engine.settings().replica.lazy_flush;
 
     let replacing;
     let loading = {
         let _role = engine.failover.change_role();
-        let _batch =
-            engine.primary_link.begin_batch(connection.version).ok_or(LinkError::Obsolete)?;
-        replacing = discard_data(connection, &position)?;
-        *connection.resumable = false;
+        let _batch = engine.primary_link.begin_batch(sync.version).ok_or(LinkError::Obsolete)?;
+        replacing = discard_data(sync, &position)?;
+        *sync.resumable = false;
         let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &lazy_free, now, lazy);
@@ -454,14 +472,14 @@ fn replace(
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     trace::emit(|| Trace::FullSyncLoading);
     let options = LoadOptions { keep_expired: true, ..LoadOptions::standalone(now, size) };
-    let mut source = Source { connection, from, failure: None };
+    let mut source = Source { sync, from, failure: None };
     let result = match load::load_from(engine, &mut source, &options) {
         Ok((counts, _)) => source.drain().map(|()| counts),
         Err(why) => Err(source.failure.take().unwrap_or(LinkError::Unreadable(why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &lazy_free, now, lazy))?;
 
-    let batch = engine.primary_link.begin_batch(connection.version);
+    let batch = engine.primary_link.begin_batch(sync.version);
     if batch.is_none() && !must_finish(engine) {
         return Err(LinkError::Obsolete);
     }
@@ -472,7 +490,7 @@ fn replace(
     }
 
     drop(loading);
-    *connection.resumable = true;
+    *sync.resumable = true;
     replacing.complete();
     report_counts(engine, counts);
     Ok(())

@@ -4,6 +4,10 @@
 //! numbers. Sizes are rounded up as jemalloc's classes are (steps of 16 to 128 bytes, then four classes
 //! to a doubling, then pages), so that the count is what the heap really holds.
 //!
+//! Each thread has its own jemalloc arena, and free pages serve only the arena that they came from. So
+//! all large blocks come from the first arena: a value that one thread evicts then makes room for the
+//! value that another one reads, without a trip through the kernel.
+//!
 //! Defragmentation asks here which allocations lie in sparse slabs ([`Slabs`]), and replaces them
 //! while the thread cache is bypassed ([`without_thread_cache`]). A copy stays in the jemalloc arena of
 //! its original, where it fills a hole. In another arena it would take new pages, long before the
@@ -22,6 +26,10 @@ use tikv_jemallocator::Jemalloc;
 
 /// A slab is sparse when at least one region in this many is free.
 const SPARSE: usize = 16;
+
+/// The size from which a block comes from the arena that all threads share, in bytes. Filling such a
+/// block takes much longer than that arena's lock.
+const SHARED_FROM: usize = 128 << 10;
 
 /// Whether [`Allocator`] is known to be the global allocator. Set by the first call that bypasses
 /// the thread cache.
@@ -49,6 +57,9 @@ unsafe impl GlobalAlloc for Allocator {
         memory::add(occupied(layout.size()));
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
+            if let Some(flags) = shared_flags(layout.size(), layout) {
+                return sys::mallocx(layout.size(), flags).cast();
+            }
             match bypass_flags(layout) {
                 None => Jemalloc.alloc(layout),
                 Some(flags) => sys::mallocx(layout.size(), flags | ARENA_FLAG.get()).cast(),
@@ -60,7 +71,12 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         memory::add(occupied(layout.size()));
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
-        unsafe { Jemalloc.alloc_zeroed(layout) }
+        unsafe {
+            match shared_flags(layout.size(), layout) {
+                None => Jemalloc.alloc_zeroed(layout),
+                Some(flags) => sys::mallocx(layout.size(), flags | sys::MALLOCX_ZERO).cast(),
+            }
+        }
     }
 
     #[inline]
@@ -85,12 +101,18 @@ unsafe impl GlobalAlloc for Allocator {
 
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
-            match bypass_flags(layout) {
+            match shared_flags(size, layout).or_else(|| bypass_flags(layout)) {
                 None => Jemalloc.realloc(at, layout, size),
                 Some(flags) => sys::rallocx(at.cast(), size, flags).cast(),
             }
         }
     }
+}
+
+/// jemalloc's flags for a block of `size` bytes with the alignment of `layout`, if that is large.
+#[inline]
+fn shared_flags(size: usize, layout: Layout) -> Option<c_int> {
+    (size >= SHARED_FROM).then(|| sys::MALLOCX_ARENA(0) | sys::MALLOCX_ALIGN(layout.align()))
 }
 
 /// jemalloc's flags for a call within [`without_thread_cache`].
@@ -233,6 +255,15 @@ pub(crate) fn configure_decay() {
                 "Failed to set jemalloc's dirty page decay time: using its default",
             );
         }
+    }
+
+    // Otherwise free pages that add up to 8 MB would skip the decay, and be faulted in again.
+    // SAFETY: the control takes a `size_t`.
+    let set = unsafe { tikv_jemalloc_ctl::raw::write(b"arena.0.oversize_threshold\0", usize::MAX) };
+    if set.is_err() {
+        crate::process::log::debug(
+            "Failed to set jemalloc's oversize threshold: using its default",
+        );
     }
 }
 

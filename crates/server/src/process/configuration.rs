@@ -67,6 +67,11 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> anyhow::Result<(Con
         .map_err(|error| anyhow!(error.report(REPORTED_AS)))?;
     loaded.drop_copies(&text);
 
+    config.set_container_limit(container::limit());
+    config
+        .check_container_share(config.value(const { table::id("maxmemory") }))
+        .map_err(|why| fatal("maxmemory", &why))?;
+
     check_renames(&loaded.renames)?;
     config.set_renames(loaded.renames);
     check_users(&config, &loaded.users, ochre_engine::commands::table::standard())?;

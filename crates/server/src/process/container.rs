@@ -1,4 +1,5 @@
-//! The entry point and the defaults of the container image, which has no shell.
+//! The entry point and the defaults of the container image, which has no shell, and `maxmemory`
+//! within a container's limit.
 //!
 //! | | |
 //! |---|---|
@@ -15,9 +16,12 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::anyhow;
+use ochre_config::Settings;
 use ochre_disk as disk;
+use ochre_engine::commands::config::set_container_limit;
+use ochre_engine::engine::Engine;
 
-use crate::process::usage::memory_max;
+use crate::process::usage::{container_limit, memory_max};
 use crate::process::{log, reason};
 
 /// Under the name `ochre-entrypoint`, replaces this process. Returns an exit code if that fails.
@@ -56,8 +60,39 @@ pub(crate) fn create_config(args: &[OsString]) -> anyhow::Result<()> {
     })
 }
 
+/// The container's memory limit in bytes, as it is now.
+pub(crate) fn limit() -> Option<u64> {
+    container_limit().map(|bytes| bytes as u64)
+}
+
+/// Passes a changed limit of the container to the configuration. Call it once a second.
+pub(crate) fn follow_limit(engine: &Engine, settings: &Settings) {
+    let limit = limit();
+    if limit == settings.container_limit || engine.is_sentinel() {
+        return;
+    }
+
+    set_container_limit(engine, limit);
+
+    let settings = &engine.settings();
+    let shown = limit.map_or("gone".to_owned(), |bytes| format!("now {} MB", bytes >> 20));
+    let maxmemory = settings.maxmemory >> 20;
+    log::notice(&format!("The container's memory limit is {shown}. maxmemory is {maxmemory} MB"));
+    check_maxmemory(settings);
+}
+
 /// Warns if a full server would exceed the memory of its container or machine.
-pub(crate) fn check_maxmemory(maxmemory: u64) {
+pub(crate) fn check_maxmemory(settings: &Settings) {
+    let maxmemory = settings.maxmemory;
+    if let Some(limit) = settings.container_limit.filter(|_| maxmemory == 0) {
+        log::warning(&format!(
+            "WARNING: the container's memory limit is {} MB, but maxmemory is not set. The kernel \
+             kills the server when its data reaches the limit. Set maxmemory below it, in bytes or \
+             as a percentage.",
+            limit >> 20
+        ));
+    }
+
     let needed = maxmemory.saturating_add(maxmemory / 5 + (20 << 20));
     let limit = memory_max() as u64;
     if maxmemory > 0 && needed > limit {

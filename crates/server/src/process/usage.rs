@@ -1,10 +1,11 @@
 //! The kernel's reports on the machine, and on this process's memory and CPU time.
 
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
-use ochre_base::memory;
+use ochre_base::{memory, pool};
 use ochre_os::{platform, simulation};
 use rustix::process::{Resource, getrlimit};
 
@@ -12,6 +13,8 @@ use super::allocator;
 
 /// Memory of a simulated machine, in bytes.
 const SIMULATED_MEMORY: usize = 1 << 31;
+/// The time for which the limits of memory are not read again, while there is enough room.
+const CEILING_AGE: Duration = Duration::from_millis(50);
 
 /// The operating system's name, release and architecture.
 pub(crate) fn system_name() -> String {
@@ -34,7 +37,7 @@ pub(crate) fn system_memory() -> Option<usize> {
 }
 
 /// The most memory that the machine can give without swapping, in bytes.
-pub(crate) fn available_memory() -> usize {
+fn available_memory() -> usize {
     platform::available_memory().or_else(system_memory).unwrap_or(usize::MAX)
 }
 
@@ -57,7 +60,8 @@ pub(crate) fn cpu_time() -> (f64, f64) {
 
 /// The most memory that this process can get, in bytes.
 pub(crate) fn memory_max() -> usize {
-    resident_max().min(address_space_max().unwrap_or(usize::MAX))
+    let limits = [system_memory(), container_limit(), address_space_max()];
+    limits.into_iter().flatten().fold(usize::MAX, usize::min)
 }
 
 /// The limit of the process's virtual memory, in bytes, if there is one.
@@ -69,35 +73,38 @@ fn resource_limit(resource: Resource) -> Option<usize> {
     getrlimit(resource).current?.try_into().ok()
 }
 
-/// The limit of the process's resident memory, in bytes. Linux does not enforce `ulimit -m`, but the
-/// server keeps to it as to the limit of a container.
-fn resident_max() -> usize {
-    let limits = [system_memory(), platform::cgroup_memory_limit(), resource_limit(Resource::Rss)];
-    limits.into_iter().flatten().fold(usize::MAX, usize::min)
+/// The limit of this process's container in bytes, as it is now. Linux does not enforce `ulimit -m`,
+/// but the server keeps to it as to the limit of a control group.
+pub(crate) fn container_limit() -> Option<usize> {
+    let groups = platform::limited_groups().into_iter().map(|group| group.limit);
+    groups.chain(resource_limit(Resource::Rss)).min().filter(|_| !simulation::is_on())
 }
 
 /// The bytes that this process can still allocate: see [`ochre_base::pool::Measure`].
+///
+/// This is the one account of memory. Only pages that the kernel cannot reclaim count as taken.
 pub(crate) fn memory_room(wanted: usize) -> usize {
     if simulation::is_on() {
         return SIMULATED_MEMORY.saturating_sub(memory::used());
     }
 
-    let room = measure_room();
+    let room = measure_room(CEILING_AGE);
     if room >= wanted {
         return room;
     }
 
+    // A refusal must not rest on free pages of the allocator, or on a limit that has been raised.
     allocator::purge();
-    measure_room()
+    measure_room(Duration::ZERO)
 }
 
-fn measure_room() -> usize {
-    static RESIDENT_MAX: OnceLock<usize> = OnceLock::new();
+fn measure_room(ceiling_age: Duration) -> usize {
     let sizes = platform::process_memory().unwrap_or_default();
+    let anonymous = sizes.anonymous.unwrap_or(sizes.resident);
 
     // Allocated pages become resident when they are first written.
-    let taken = sizes.resident.max(memory::used());
-    let mut room = RESIDENT_MAX.get_or_init(resident_max).saturating_sub(taken);
+    let taken = anonymous.max(memory::used());
+    let mut room = ceiling(anonymous, ceiling_age).saturating_sub(taken);
 
     // The allocator maps more address space than it is asked for. `prlimit` can change these limits.
     let data = sizes.data.unwrap_or(sizes.address_space);
@@ -106,5 +113,32 @@ fn measure_room() -> usize {
             room = room.min(limit.saturating_sub(mapped) / 2);
         }
     }
-    room.min(available_memory())
+    room
+}
+
+/// The most anonymous memory that this process may have, in bytes, if it has `anonymous` bytes now.
+/// The answer takes several files of the kernel, so one that is younger than `age` is used again.
+fn ceiling(anonymous: usize, age: Duration) -> usize {
+    static BYTES: AtomicUsize = AtomicUsize::new(0);
+    static READ_AT_MS: AtomicU64 = AtomicU64::new(0);
+
+    let now_ms = ochre_os::time::monotonic().as_millis() as u64;
+    let read_at_ms = READ_AT_MS.load(Ordering::Acquire);
+    if read_at_ms > 0 && Duration::from_millis(now_ms.saturating_sub(read_at_ms)) < age {
+        return BYTES.load(Ordering::Relaxed);
+    }
+
+    // Other processes of a group, and its files in memory, take their part of the limit.
+    let groups = platform::limited_groups();
+    let left_by_others = groups
+        .iter()
+        .map(|group| group.limit.saturating_sub(group.unreclaimable.saturating_sub(anonymous)));
+    let bytes = left_by_others
+        .chain(resource_limit(Resource::Rss))
+        .fold(available_memory().saturating_add(anonymous), usize::min);
+
+    pool::configure(memory_max(), memory_room);
+    BYTES.store(bytes, Ordering::Relaxed);
+    READ_AT_MS.store(now_ms, Ordering::Release);
+    bytes
 }

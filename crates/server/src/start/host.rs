@@ -408,7 +408,7 @@ impl Process {
             crate::process::allocator::run_in_background(settings.allocator_thread);
         }
         if changed.contains(&const { table::id("maxmemory") }) {
-            crate::process::container::check_maxmemory(settings.maxmemory);
+            crate::process::container::check_maxmemory(settings);
         }
         if changed.contains(&const { table::id("replica-read-only") })
             && let Some(engine) = self.engine.get()

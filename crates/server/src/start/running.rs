@@ -104,6 +104,7 @@ pub(crate) fn assemble(
         pool: ThreadPool::new(inboxes.len()),
         balancer: Mutex::new(Balancer::new(inboxes.len())),
         client_memory: (0..inboxes.len()).map(|_| AtomicI64::new(0)).collect(),
+        is_short_of_memory: false.into(),
         inboxes,
         aof: Aof::default(),
         identity: IdentityFile::default(),

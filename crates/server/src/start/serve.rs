@@ -74,7 +74,7 @@ fn run(
         log::warning(&notice.to_string());
     }
 
-    container::check_maxmemory(settings.maxmemory);
+    container::check_maxmemory(&settings);
     crate::process::data_directory::warn_if_unwritable(&settings);
     manager.begin();
     let settings = fit_clients(&mut config, settings);

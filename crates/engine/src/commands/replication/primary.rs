@@ -12,6 +12,7 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
 use ochre_replication::group::Status;
+use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::group;
@@ -268,7 +269,15 @@ fn become_replica(
     group::close_older_links(cx.engine, &replica);
     cx.engine.replicas.add(Arc::clone(&replica));
     let took_ms = cx.worker.now.steady_ms;
-    let state = ReplicaState { replica, offset, epoch, feed_source, took_ms, rdb_only };
+    let state = ReplicaState {
+        replica,
+        offset,
+        epoch,
+        feed_source,
+        interleaves_until: None,
+        took_ms,
+        rdb_only,
+    };
     cx.session.replica = Some(Box::new(state));
     Ok(())
 }
@@ -338,6 +347,9 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             if let Some(text) = value.strip_prefix(b"lineage=") {
                 announced.lineage =
                     str::from_utf8(text).ok().and_then(Lineage::parse).map(Box::new);
+            }
+            if let Some(offer) = str::from_utf8(value).ok().and_then(Offer::parse) {
+                announced.stream_offer = Some(offer);
             }
             if let Some(id) = value.strip_prefix(b"primary=") {
                 announced.is_misdirected = cx.engine.cluster.is_other_than(id);

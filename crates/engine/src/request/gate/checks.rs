@@ -251,11 +251,10 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     match room {
         Ok(Room::Enough | Room::Evicting | Room::Suspended) => Ok(()),
         Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
-        // Eviction met keys that are in use. Only a command that may allocate waits for them.
-        Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {
-            Err(Stop::Retry(refusal))
-        }
-        Err(_) => Ok(()),
+        // Only a command that may allocate waits for compression, or for keys that are in use.
+        _ if !any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => Ok(()),
+        Ok(Room::Compressing) => Err(Stop::Pause),
+        Err(refusal) => Err(Stop::Retry(refusal)),
     }
 }
 

@@ -34,7 +34,7 @@ use ochre_observe::words::{count, size};
 use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
-use crate::process::usage::{available_memory, memory_max, resident};
+use crate::process::usage::memory_room;
 use crate::process::{instance, log, reason};
 use crate::sockets::guest::{Entrance, Guest};
 
@@ -182,7 +182,7 @@ fn record_writes(engine: &Engine, is_on: bool) {
 fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
     let returning = if is_preview { 0 } else { before.saturating_sub(ochre_base::memory::used()) };
     let needed = before.saturating_add(returning);
-    let free = available_memory().min(memory_max().saturating_sub(resident()));
+    let free = memory_room(needed);
     if needed <= free {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
 
 use crate::replication::replica::{await_link, follow, ochre};
-use crate::support::resident_peak;
+use crate::support::anonymous_peak;
 use crate::{PrintSeed, seed};
 
 const ON: [&str; 2] = ["--value-compression", "yes"];
@@ -113,11 +113,23 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
     assert!(figure(&mut twins.clients[0], "compressed_values") > 1000);
 }
 
-/// The resident bytes of the program's files. A container can drop them, and a debug build has more.
-fn resident_code(server: &Server) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
-    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
+/// The import has 5 MB, and the server's first dictionary is not there before it is full.
+#[test]
+fn an_import_that_fits_only_compressed_waits_for_the_first_dictionary() {
+    simulate!();
+    for policy in ["noeviction", "allkeys-lru"] {
+        let server = ochre(&[&ON[..], &["--maxmemory-policy", policy]].concat());
+        let client = &mut server.client();
+        let limit = figure(client, "used_memory") + (4 << 20);
+        client.line(&format!("CONFIG SET maxmemory {limit}"));
+
+        for n in 0..2500 {
+            let at = n * 37 % (CODE.len() - 2000);
+            client.send(&[b"SET", format!("k{n}").as_bytes(), &CODE.as_bytes()[at..at + 2000]]);
+        }
+        assert!((0..2500).all(|_| client.reply().error().is_none()), "{policy}");
+        assert_eq!(client.integer("DBSIZE"), 2500, "{policy}");
+    }
 }
 
 /// The data has 120 MB, and its kind changes in the middle of each file.
@@ -136,8 +148,7 @@ fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
     fill(client, "prose:", PROSE, KEYS);
     client.line("SAVE");
     let digest = client.line("DEBUG DIGEST");
-    let container = CONTAINER + resident_code(&source);
-    let limit = format!("--rss={container}");
+    let limit = format!("--rss={CONTAINER}");
     drop(source);
 
     let start = |dir: &TempDir, option, value| {
@@ -146,13 +157,13 @@ fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
     };
     let check = |name: &str, server: &Server| {
         assert_eq!(server.client().line("DEBUG DIGEST"), digest, "{name}");
-        let peak = resident_peak(server);
+        let peak = anonymous_peak(server);
         println!(
             "{name}: at most {} MB resident for {} bytes",
             peak >> 20,
             figure(&mut server.client(), "used_memory")
         );
-        assert!(peak < container, "{peak} of {container}");
+        assert!(peak < CONTAINER, "{peak} of {CONTAINER}");
     };
 
     check("AOF", &start(&dir, "--appendonly", "yes"));

@@ -237,6 +237,11 @@ fn values_are_parsed_as_in_redis() {
         // Defaults may differ.
         pair.client("a").0.cmd(&common);
         for value in VALUES {
+            // Only Ochre takes a percentage here. The module `container` tests it.
+            if *name == "maxmemory" && value.ends_with('%') {
+                continue;
+            }
+
             // Names of the levels are listed in the error, and newer releases have more.
             let norms: &[Norm] = if *name == "loglevel" { &[Norm::Code] } else { &[] };
             pair.run(&["CONFIG", "SET", name, value], norms);

@@ -13,6 +13,7 @@ mod log;
 mod memory_pool;
 mod observe;
 mod open_files;
+mod pressure;
 mod recursion;
 mod renamed_commands;
 mod start;

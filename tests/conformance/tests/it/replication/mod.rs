@@ -8,6 +8,7 @@ pub(crate) mod false_primary;
 mod group;
 mod link_cuts;
 mod parallel;
+mod pressure;
 mod primary;
 mod propagation;
 pub(crate) mod relay;

@@ -1,0 +1,264 @@
+//! Clients at the limit of a container: large values, replies that are not read, a limit that
+//! changes. R9.3.
+//!
+//! `ulimit -m` stands in for the container, because it needs no root. Linux does not enforce it, so each
+//! test checks the peak. `ochre-bench twin` does the same in real control groups.
+
+use std::process::Command;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, Value};
+
+use crate::replication::replica::stat;
+use crate::support::anonymous_peak;
+
+const MB: u64 = 1 << 20;
+/// The container that the documentation gives for a `maxmemory` of 48 MB.
+const CONTAINER: u64 = 78 * MB;
+
+fn container(bytes: u64, options: &[&str]) -> Server {
+    // The hard limit stays open, so that a test can raise the other one.
+    let limit = format!("--rss={bytes}:unlimited");
+    Server::start_behind(
+        &["prlimit", &limit],
+        &Program::Ochre,
+        &[&["--save", ""], options].concat(),
+    )
+}
+
+/// A full cache of 48 MB in its container. It never evicts the list `q`, which has 1 MB.
+/// A new thread or connection may cost it a few of its keys, which have 100 kB each.
+fn full_cache() -> (Server, Client) {
+    let server =
+        container(CONTAINER, &["--maxmemory", "48mb", "--maxmemory-policy", "volatile-lru"]);
+    let mut client = server.client();
+    fill_list(&mut client);
+
+    let value = "v".repeat(100_000);
+    for n in 0..600 {
+        assert!(client.cmd(&["SET", &format!("k{n}"), &value, "EX", "9999"]).error().is_none());
+    }
+    assert!(stat(&mut client, "evicted_keys") > 0);
+    (server, client)
+}
+
+/// Stores the list `q`, with 100 items of 10 kB.
+fn fill_list(client: &mut Client) {
+    let item = "x".repeat(10_000);
+    let command = [&["RPUSH", "q"][..], &[item.as_str(); 100]].concat();
+    assert_eq!(client.cmd(&command), Value::Integer(100));
+}
+
+/// A SET of `bytes` bytes, as it is sent.
+fn encoded_set(key: &str, bytes: u64) -> Vec<u8> {
+    let header = format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${bytes}\r\n", key.len());
+    [header, "v".repeat(bytes as usize), "\r\n".into()].concat().into_bytes()
+}
+
+#[track_caller]
+fn assert_peak_below(server: &Server, bytes: u64) {
+    let peak = anonymous_peak(server);
+    assert!(peak < bytes, "a peak of {} MB", peak / MB);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_full_cache_has_room_for_a_transaction_and_a_script() {
+    let (server, mut client) = full_cache();
+
+    client.send_raw(b"MULTI\r\nINCR n\r\nLRANGE q 0 99\r\nLTRIM q 100 -1\r\nEXEC\r\n");
+    let replies = [(); 5].map(|()| client.reply());
+    assert_eq!(replies[4].items().unwrap()[1].items().unwrap().len(), 100);
+
+    assert_eq!(client.integer("EVAL \"return 1\" 0"), 1);
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_raised_limit_counts_at_once() {
+    let server = container(64 * MB, &[]);
+    let client = &mut server.client();
+    assert!(client.line("SETRANGE large 80000000 x").error().is_some());
+
+    let pid = server.pid().to_string();
+    let raise = Command::new("prlimit").args(["--pid", &pid, "--rss=4294967296:"]).status();
+    assert!(raise.unwrap().success());
+    assert_eq!(client.integer("SETRANGE large 80000000 x"), 80_000_001);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn one_pipeline_cannot_pass_maxmemory_clients() {
+    let server = Server::ochre(&["--maxmemory-clients", "20mb"]);
+    let client = &mut server.client();
+    fill_list(client);
+    let before = anonymous_peak(&server);
+
+    let mut greedy = server.client();
+    greedy.send_raw("LRANGE q 0 -1\r\n".repeat(400).as_bytes());
+    wait_until("it is evicted", || stat(client, "evicted_clients") == 1);
+    assert_peak_below(&server, before + 34 * MB);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn late_readers_of_a_full_cache_get_all_replies_and_evict_nothing() {
+    let (server, mut client) = full_cache();
+    let keys = client.integer("DBSIZE");
+
+    let mut readers = [(); 4].map(|()| server.client());
+    for reader in &mut readers {
+        reader.send_raw("LRANGE q 0 -1\r\nINCR n\r\n".repeat(30).as_bytes());
+    }
+    wait_until("the pipelines have begun", || client.integer("INCRBY n 0") >= 8);
+    assert_eq!(client.line("LRANGE q 0 -1").items().unwrap().len(), 100);
+
+    for reader in &mut readers {
+        for _ in 0..30 {
+            assert_eq!(reader.reply().items().map(<[Value]>::len), Some(100));
+            assert!(matches!(reader.reply(), Value::Integer(_)));
+        }
+    }
+    assert_eq!(client.integer("INCRBY n 0"), 120);
+    assert!(client.integer("DBSIZE") >= keys - 10);
+    assert_peak_below(&server, CONTAINER);
+}
+
+/// Such a client would hang if the server stopped reading while it waits for the client to read.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_held_back_pipeline_is_still_read_and_runs_after_its_client_has_gone() {
+    let (server, mut client) = full_cache();
+
+    let mut writer = server.client();
+    writer.send_raw("LRANGE q 0 -1\r\n".repeat(60).as_bytes());
+    writer.send_raw(format!("EXISTS {}\r\n", "k".repeat(1000)).repeat(2000).as_bytes());
+    writer.send_raw(b"SET last 1\r\n");
+    wait_until("all is read", || {
+        let list = crate::support::reply_text(&mut client, &["CLIENT", "LIST"]);
+        let sizes = list.split(' ').filter_map(|word| word.strip_prefix("qbuf=")?.parse().ok());
+        sizes.max() > Some(2000 * 1009_u64)
+    });
+    assert_eq!(client.integer("EXISTS last"), 0);
+
+    writer.finish_sending();
+    wait_until("the rest has run", || client.integer("EXISTS last") == 1);
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn values_on_their_way_in_evict_keys() {
+    let server = Server::ochre(&["--maxmemory", "96mb", "--maxmemory-policy", "allkeys-lru"]);
+    let command = encoded_set("key", 7 * MB);
+    let client = &mut server.client();
+    for n in 0..14 {
+        client.send_raw(&encoded_set(&n.to_string(), 7 * MB));
+        client.reply();
+    }
+
+    // Each value waits for its last byte until all have arrived.
+    let (most, last) = command.split_at(command.len() - 1);
+    let mut writers = [(); 8].map(|()| server.client());
+    for writer in &mut writers {
+        writer.send_raw(most);
+        assert_eq!(client.shown("PING"), "PONG");
+    }
+    for writer in &mut writers {
+        writer.send_raw(last);
+        assert!(writer.reply().error().is_none());
+    }
+    assert_peak_below(&server, 96 * MB * 6 / 5 + 10 * MB);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_value_waits_for_eviction_and_one_that_can_never_fit_evicts_little() {
+    let (server, mut client) = full_cache();
+    client.send_raw(&encoded_set("large", 30 * MB));
+    assert!(client.reply().error().is_none());
+    assert_eq!(client.integer("DEL large"), 1);
+    let keys = client.integer("DBSIZE");
+
+    // The server may close the connection before all is sent.
+    let mut writer = server.client();
+    drop(writer.try_send_raw(&encoded_set("huge", 100 * MB)));
+    wait_until("it is closed", || client.info("clients", "connected_clients") == "1");
+    assert!(server.log().contains("more than the server has left"));
+    assert!(client.integer("DBSIZE") > 0, "none is left of {keys} keys");
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn subscribers_that_do_not_read_are_closed_before_the_kernel_would_kill() {
+    let (server, mut client) = full_cache();
+    let mut subscribers = [(); 10].map(|()| server.client());
+    for subscriber in &mut subscribers {
+        subscriber.line("SUBSCRIBE news");
+    }
+
+    // Each one stays below its own limit of 32 MB.
+    let message = "m".repeat(50_000);
+    for _ in 0..400 {
+        assert!(client.cmd(&["PUBLISH", "news", &message]).error().is_none());
+    }
+    assert!(stat(&mut client, "evicted_clients") > 0);
+    assert_peak_below(&server, CONTAINER + 2 * MB);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn one_message_to_many_subscribers_cannot_pass_maxmemory_clients() {
+    let server = Server::ochre(&["--maxmemory-clients", "20mb"]);
+    let client = &mut server.client();
+    let mut subscribers = [(); 30].map(|()| server.client());
+    for subscriber in &mut subscribers {
+        subscriber.line("SUBSCRIBE news");
+    }
+    let before = anonymous_peak(&server);
+
+    client.cmd(&["PUBLISH", "news", &"m".repeat(8 << 20)]);
+    wait_until("some are evicted", || stat(client, "evicted_clients") > 20);
+    assert_peak_below(&server, before + 100 * MB);
+}
+
+/// The stopped server meets all of them in one iteration.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn many_small_buffers_draw_on_the_pool_together() {
+    let (server, mut client) = full_cache();
+    let command = encoded_set("key", 300_000);
+    let mut writers = [(); 140].map(|()| server.client());
+
+    server.signal("-STOP");
+    for writer in &mut writers {
+        writer.send_raw(&command[..70_000]);
+    }
+    server.signal("-CONT");
+
+    assert_eq!(client.shown("PING"), "PONG");
+    for writer in &mut writers {
+        writer.send_raw(&command[70_000..]);
+    }
+    assert!(writers.iter_mut().all(|writer| writer.reply().error().is_none()));
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_long_backlog_of_reads_evicts_nothing_and_can_block() {
+    let (server, mut client) = full_cache();
+    let keys = client.integer("DBSIZE");
+
+    let mut reader = server.client();
+    reader.send_raw("LRANGE q 0 -1\r\n".repeat(60).as_bytes());
+    reader.send_raw(b"BLPOP absent 0.3\r\n");
+    reader.send_raw(format!("EXISTS {}\r\n", "k".repeat(1000)).repeat(2000).as_bytes());
+
+    assert!((0..60).all(|_| reader.reply().items().is_some()));
+    assert_eq!(reader.reply(), Value::NullArray);
+    assert!((0..2000).all(|_| reader.reply() == Value::Integer(0)));
+    assert!(client.integer("DBSIZE") >= keys - 10);
+}

@@ -1,0 +1,191 @@
+//! Replication under heavy writes: a replica keeps up, and a full synchronization ends. R5.
+
+use std::time::Duration;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Server, time};
+
+use crate::replication::replica::{await_link, follow, is_linked, ochre, same, stat};
+use crate::support::reply_text;
+
+const MB: u64 = 1 << 20;
+
+/// A primary whose snapshot takes ten seconds.
+fn slow_primary(options: &[&str]) -> (Server, Client) {
+    let usual = ["--rdb-key-save-delay", "100000", "--repl-backlog-size", "16384"];
+    let server = ochre(&[&usual, options].concat());
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 100");
+    (server, client)
+}
+
+/// Makes `replica` follow, and returns once its snapshot has begun.
+fn begin_sync(replica: &mut Client, primary: &Server) {
+    follow(replica, primary);
+    wait_until("it transfers", || replica.info("replication", "master_sync_in_progress") == "1");
+}
+
+/// Writes 4 MB within a second. Each write counts, so a lost or repeated one changes the data.
+fn write_steadily(client: &mut Client) {
+    let value = "v".repeat(40_000);
+    for _ in 0..100 {
+        client.cmd(&["SET", "large", &value]);
+        client.line("INCR count");
+        time::sleep(Duration::from_millis(10));
+    }
+}
+
+/// The bytes that the replica's log names for its buffer.
+fn buffered(replica: &Server) -> u64 {
+    let log = replica.log();
+    let rest = log.split_once("sync: Applying ").expect("the replica has buffered").1;
+    rest.split(' ').next().unwrap().parse().unwrap()
+}
+
+fn omem_of_replica(primary: &mut Client) -> u64 {
+    let list = reply_text(primary, &["CLIENT", "LIST", "TYPE", "replica"]);
+    list.split(' ').find_map(|word| word.strip_prefix("omem=")?.parse().ok()).unwrap()
+}
+
+const SMALL_LIMIT: [&str; 2] = ["--client-output-buffer-limit", "replica 1mb 0 0"];
+
+#[test]
+fn the_replica_holds_the_writes_of_a_transfer_that_exceed_its_output_limit() {
+    simulate!();
+    for load in ["disabled", "on-empty-db", "swapdb"] {
+        let (primary, mut ours) = slow_primary(&SMALL_LIMIT);
+        let replica = ochre(&["--repl-diskless-load", load]);
+        let mut theirs = replica.client();
+        begin_sync(&mut theirs, &primary);
+        write_steadily(&mut ours);
+        assert!(!is_linked(&mut theirs));
+
+        await_link(&mut theirs);
+        same(&mut ours, &mut [&mut theirs]);
+        assert_eq!(stat(&mut ours, "sync_full"), 1, "{load}");
+        assert!(buffered(&replica) > 3 * MB);
+    }
+}
+
+#[test]
+fn the_replica_reads_the_stream_while_it_loads_a_file() {
+    simulate!();
+    let primary = ochre(&[&SMALL_LIMIT[..], &["--repl-diskless-sync", "no"]].concat());
+    let replica = ochre(&["--key-load-delay", "50000"]);
+    let mut ours = primary.client();
+    let mut theirs = replica.client();
+    ours.line("DEBUG POPULATE 200");
+    follow(&mut theirs, &primary);
+    wait_until("it loads", || theirs.info("persistence", "loading") == "1");
+    write_steadily(&mut ours);
+
+    // The primary no longer has these writes, so only the buffer can save a second transfer.
+    assert_eq!(ours.integer("CLIENT KILL TYPE replica"), 1);
+    wait_until("it has resumed", || stat(&mut ours, "sync_partial_ok") == 1);
+    await_link(&mut theirs);
+    same(&mut ours, &mut [&mut theirs]);
+    assert_eq!(stat(&mut ours, "sync_full"), 1);
+    assert!(buffered(&replica) > 3 * MB);
+}
+
+#[test]
+fn the_primary_holds_what_exceeds_the_replicas_buffer_and_shows_it() {
+    simulate!();
+    for (option, value, held_mb) in
+        [("--replica-full-sync-buffer-limit", "1mb", 2), ("--repl-rdb-channel", "no", 3)]
+    {
+        let (primary, mut ours) = slow_primary(&[]);
+        let replica = ochre(&[option, value]);
+        let mut theirs = replica.client();
+        begin_sync(&mut theirs, &primary);
+        write_steadily(&mut ours);
+        assert_eq!(omem_of_replica(&mut ours) / MB, held_mb, "{option}");
+
+        await_link(&mut theirs);
+        same(&mut ours, &mut [&mut theirs]);
+        assert_eq!(stat(&mut ours, "sync_full"), 1);
+        assert_eq!(omem_of_replica(&mut ours), 0);
+    }
+}
+
+#[test]
+fn a_replica_that_is_too_busy_to_read_shows_that_it_lives() {
+    simulate!();
+    for load in ["disabled", "on-empty-db"] {
+        let timeout = ["--repl-timeout", "3", "--repl-ping-replica-period", "1"];
+        let primary = ochre(&[&timeout[..], &["--rdbcompression", "no"]].concat());
+        let busy = ["--key-load-delay", "8000000", "--repl-diskless-load", load];
+        let replica = ochre(&[&timeout[..], &busy].concat());
+        let mut ours = primary.client();
+        let mut theirs = replica.client();
+        ours.line("DEBUG POPULATE 80 key 100000");
+
+        follow(&mut theirs, &primary);
+        wait_until("it loads", || theirs.info("persistence", "loading") == "1");
+        time::sleep(Duration::from_secs(7));
+        theirs.line("CONFIG SET key-load-delay 0");
+
+        await_link(&mut theirs);
+        same(&mut ours, &mut [&mut theirs]);
+        assert!(!primary.log().contains("timedout"), "{load}");
+        assert_eq!(stat(&mut ours, "sync_full") + stat(&mut ours, "sync_partial_ok"), 1);
+    }
+}
+
+/// Otherwise no other snapshot could begin.
+#[test]
+fn a_replica_that_lives_but_never_reads_again_is_dropped() {
+    simulate!();
+    let timeout = ["--repl-timeout", "2", "--repl-ping-replica-period", "1"];
+    let primary = ochre(&[&timeout[..], &["--rdbcompression", "no"]].concat());
+    let replica = ochre(&["--key-load-delay", "60000000", "--repl-diskless-load", "on-empty-db"]);
+    let mut ours = primary.client();
+    ours.line("DEBUG POPULATE 200 key 100000");
+
+    begin_sync(&mut replica.client(), &primary);
+    wait_until("it is dropped", || primary.log().contains("timedout replica (full sync)"));
+}
+
+#[test]
+fn the_buffered_stream_outlasts_a_pause_with_a_broken_link() {
+    simulate!();
+    let primary = ochre(&[&SMALL_LIMIT[..], &["--repl-diskless-sync", "no"]].concat());
+    let replica = ochre(&["--key-load-delay", "50000"]);
+    let mut ours = primary.client();
+    let mut theirs = replica.client();
+    ours.line("DEBUG POPULATE 200");
+    follow(&mut theirs, &primary);
+    wait_until("it loads", || theirs.info("persistence", "loading") == "1");
+    write_steadily(&mut ours);
+
+    assert_eq!(theirs.shown("CLIENT PAUSE 15000 WRITE"), "OK");
+    assert_eq!(ours.integer("CLIENT KILL TYPE replica"), 1);
+    wait_until("it has resumed", || stat(&mut ours, "sync_partial_ok") == 1);
+    same(&mut ours, &mut [&mut theirs]);
+    assert_eq!(stat(&mut ours, "sync_full"), 1);
+}
+
+/// One iteration of the primary writes more than a socket holds.
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_replica_that_reads_keeps_up_with_400_pipelines() {
+    let primary = ochre(&["--io-threads", "1", "--client-output-buffer-limit", "replica 96mb 0 0"]);
+    let mut link = primary.client();
+    link.send(&["SYNC"]);
+    let mut client = primary.client();
+    wait_until("it is online", || client.info("replication", "slave0").contains("online"));
+
+    let set = |n| format!("*3\r\n$3\r\nSET\r\n$2\r\n{n:02}\r\n$500\r\n{}\r\n", "v".repeat(500));
+    let pipeline = String::from_iter((0..50).map(set)).into_bytes();
+    let mut writers = Vec::from_iter((0..400).map(|_| primary.client()));
+
+    std::thread::scope(|scope| {
+        // The reader ends when its connection is closed.
+        scope.spawn(|| while link.discard_arrived() {});
+        for _ in 0..36 {
+            writers.iter_mut().for_each(|writer| writer.send_raw(&pipeline));
+        }
+        writers.iter_mut().for_each(|writer| drop(writer.raw(36 * 50 * b"+OK\r\n".len())));
+        assert_eq!(client.integer("CLIENT KILL TYPE replica"), 1, "{}", primary.log());
+    });
+}
