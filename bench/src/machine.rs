@@ -47,9 +47,14 @@ pub(crate) fn busy_ns() -> Result<u64> {
 
 /// Nanoseconds that this process's finished children have run.
 pub(crate) fn children_ns() -> Result<u64> {
-    let text = fs::read_to_string("/proc/self/stat")?;
+    children_ns_of(std::process::id())
+}
+
+/// Nanoseconds that the finished children of a process have run.
+pub(crate) fn children_ns_of(pid: u32) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The name in parentheses may hold blanks; cutime and cstime are fields 16 and 17.
-    let rest = text.rsplit_once(')').context("/proc/self/stat has no name")?.1;
+    let rest = text.rsplit_once(')').context("stat has no name")?.1;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
     Ok((ticks(13) + ticks(14)) * TICK_NS)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry]
-//!     [eviction] [cache] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [cache] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -26,7 +26,8 @@
 //! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]);
 //! * `indexing`: a search index of a million documents under steady updates ([`indexing`]);
 //! * `worst`: scripts, real libraries, large values and INFO beside both peers, the worst first ([`worst`]);
-//! * `headline`: the README's table, beside both peers ([`headline`]).
+//! * `headline`: the README's table, beside both peers ([`headline`]);
+//! * `twin`: jobs that a seed chooses, on Ochre and on Redis 8.8, each in a control group; needs root ([`twin`]).
 //!
 //! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
 //!
@@ -68,6 +69,7 @@ mod speed;
 mod stats;
 mod sync;
 mod tls;
+mod twin;
 mod workload;
 mod worst;
 
@@ -105,6 +107,7 @@ fn main() -> Result<()> {
             options::Part::Indexing => indexing::run(&options)?,
             options::Part::Worst => worst::run(&options)?,
             options::Part::Headline => headline::run(&options)?,
+            options::Part::Twin => twin::run(&options)?,
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -34,10 +34,11 @@ pub(crate) enum Part {
     Indexing,
     Worst,
     Headline,
+    Twin,
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 21] = [
+const PARTS: [(&str, Part); 22] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -59,6 +60,7 @@ const PARTS: [(&str, Part); 21] = [
     ("indexing", Part::Indexing),
     ("worst", Part::Worst),
     ("headline", Part::Headline),
+    ("twin", Part::Twin),
 ];
 
 /// All settings of a run.
@@ -81,6 +83,10 @@ pub(crate) struct Options {
     pub(crate) only: Vec<String>,
     /// Whether to also measure the bare event loop as a baseline.
     pub(crate) has_floor: bool,
+    /// The first seed of `twin`.
+    pub(crate) first_seed: u64,
+    /// The number of its seeds.
+    pub(crate) seed_count: usize,
     pub(crate) results: PathBuf,
 }
 
@@ -101,6 +107,8 @@ impl Options {
             seconds: 1.0,
             only: Vec::new(),
             has_floor: true,
+            first_seed: 0,
+            seed_count: 200,
             results: root.join("results"),
         };
         let mut args = lexopt::Parser::from_env();
@@ -120,6 +128,8 @@ impl Options {
                     options.only = names.split(',').map(str::to_owned).collect();
                 }
                 Long("no-floor") => options.has_floor = false,
+                Long("from") => options.first_seed = args.value()?.parse()?,
+                Long("count") => options.seed_count = args.value()?.parse()?,
                 Long("results") => options.results = PathBuf::from(args.value()?),
                 Short('h') | Long("help") => bail!("{USAGE}"),
                 other => bail!("{}\n{USAGE}", other.unexpected()),

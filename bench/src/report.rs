@@ -39,6 +39,13 @@ impl Table {
     }
 }
 
+/// Ochre's own version. Its field `v=` has the version that it reports to Redis clients.
+pub(crate) fn ochre_version(options: &Options) -> Result<String> {
+    let output = Command::new(&options.ochre_path).arg("--version").output()?.stdout;
+    let output = String::from_utf8_lossy(&output);
+    Ok(output.split_once("ochre=").map_or("?", |(_, version)| version.trim()).to_owned())
+}
+
 /// Writes `results/NAME.md`: title, circumstances, table, notes, and the chart beside it.
 pub(crate) fn write(
     options: &Options,
@@ -49,9 +56,6 @@ pub(crate) fn write(
     chart: &str,
 ) -> Result<()> {
     fs::create_dir_all(&options.results)?;
-    // The field `v=` of Ochre has the version that it reports to Redis clients.
-    let ours = Command::new(&options.ochre_path).arg("--version").output()?.stdout;
-    let ours = String::from_utf8_lossy(&ours);
     let client = options.client.file_name().unwrap_or_default().to_string_lossy();
     let client = if table.has_own_load { "ochre-bench" } else { &client };
     let other = if table.compares_settings {
@@ -65,7 +69,7 @@ pub(crate) fn write(
         text,
         "Ochre {} (A) beside {other} (B), driven by {client}; {} interleaved pairs of {:.1} s each.\n\
          Machine: {}.\n\n![chart]({name}.svg)\n",
-        ours.split_once("ochre=").map_or("?", |(_, version)| version.trim()),
+        ochre_version(options)?,
         options.pairs,
         options.seconds,
         machine::description(),

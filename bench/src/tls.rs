@@ -21,7 +21,7 @@ const DIRECTIVE: &[u8] = b"tls-auth-clients";
 /// The certificate, programs and ports of a TLS workload.
 #[derive(Debug)]
 pub(crate) struct Tls {
-    dir: TempDir,
+    certificate: Certificate,
     /// The peer, or Debian's redis-server if the peer lacks TLS.
     pub(crate) peer: Program,
     /// A suffix for the row's label.
@@ -45,15 +45,43 @@ impl Tls {
             println!("no client with TLS: install redis-tools");
             return Ok(None);
         };
-        let dir = TempDir::new("bench-tls");
-        write_certificate(dir.path())?;
+        let certificate = Certificate::new()?;
         let ports = [free_port(), free_port()];
-        Ok(Some(Tls { dir, peer, note, client, ports }))
+        Ok(Some(Tls { certificate, peer, note, client, ports }))
     }
 
     /// Options of a server that listens for TLS on a port.
     pub(crate) fn server_options(&self, port: u16) -> Vec<String> {
-        let path = |file: &str| self.dir.join(file).display().to_string();
+        self.certificate.server_options(port)
+    }
+
+    /// The benchmark client's TLS arguments.
+    pub(crate) fn client_words(&self) -> Vec<String> {
+        let file = self.certificate.0.join("server.crt").display().to_string();
+        vec!["--tls".to_owned(), "--cacert".to_owned(), file]
+    }
+}
+
+/// A self-signed certificate and its key, in a directory of their own.
+#[derive(Debug)]
+pub(crate) struct Certificate(TempDir);
+
+impl Certificate {
+    pub(crate) fn new() -> Result<Self> {
+        let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
+        params.distinguished_name.push(DnType::CommonName, "localhost");
+        let signing_key = KeyPair::generate()?;
+        let cert = params.self_signed(&signing_key)?;
+
+        let dir = TempDir::new("bench-tls");
+        fs::write(dir.join("server.crt"), cert.pem())?;
+        fs::write(dir.join("server.key"), signing_key.serialize_pem())?;
+        Ok(Self(dir))
+    }
+
+    /// Options of a server that listens for TLS on a port.
+    pub(crate) fn server_options(&self, port: u16) -> Vec<String> {
+        let path = |file: &str| self.0.join(file).display().to_string();
         let words = [
             ("--tls-port", port.to_string()),
             ("--tls-cert-file", path("server.crt")),
@@ -63,23 +91,6 @@ impl Tls {
         ];
         words.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect()
     }
-
-    /// The benchmark client's TLS arguments.
-    pub(crate) fn client_words(&self) -> Vec<String> {
-        let file = self.dir.join("server.crt").display().to_string();
-        vec!["--tls".to_owned(), "--cacert".to_owned(), file]
-    }
-}
-
-/// Writes a self-signed certificate.
-fn write_certificate(dir: &Path) -> Result<()> {
-    let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
-    params.distinguished_name.push(DnType::CommonName, "localhost");
-    let signing_key = KeyPair::generate()?;
-    let cert = params.self_signed(&signing_key)?;
-    fs::write(dir.join("server.crt"), cert.pem())?;
-    fs::write(dir.join("server.key"), signing_key.serialize_pem())?;
-    Ok(())
 }
 
 /// Selects a TLS-capable peer, and returns it with its label suffix.

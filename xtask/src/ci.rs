@@ -147,6 +147,7 @@ const SECOND_TIER: &[Stage] = &[
             step("partitions", "failovers in network namespaces; needs root", partitions),
             step("pods", "the chart's pods at changing addresses; needs root", pods),
             step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
+            step("twin", "seeded jobs beside Redis 8.8, in control groups; needs root", twin),
         ],
     },
     Stage {
@@ -562,6 +563,17 @@ fn clients(step: &str, tally: &mut Tally) -> Result<()> {
 
 fn bad_day(tally: &mut Tally) -> Result<()> {
     count_tests(&mut conformance_of(&["bad-day"], &[])?, tally)
+}
+
+/// The server is a release build, because its code and its speed count against Redis' own.
+fn twin(_: &mut Tally) -> Result<()> {
+    cargo::run("build --release -p ochre-server --quiet")?;
+    cargo::run("build -p ochre-bench -p ochre-workspace-hack --quiet")?;
+
+    let mut bench = Command::new(Dev.dir().join("ochre-bench"));
+    bench.args(["twin", "--from", "0", "--count", "60"]);
+    bench.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server"));
+    succeed(bench.arg("--results").arg(cargo::target_dir().join("twin")))
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {

@@ -4,6 +4,7 @@
 //!   own, ready when it answers, killed by its process id when dropped;
 //! * `access`: passwords, which all servers ask for and all clients know by default;
 //! * [`dir`]: a directory for the files of one test, which outlives its servers;
+//! * [`cgroup`]: a memory control group, in which the kernel can kill a server;
 //! * [`port`]: ports that no earlier server of this process has had;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
@@ -23,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+pub mod cgroup;
 pub mod child;
 pub mod dir;
 pub mod generator;
@@ -41,6 +43,7 @@ pub mod time;
 pub mod transcript;
 
 pub use access::{NO_PASSWORD, login, login_options, set_login};
+pub use cgroup::ControlGroup;
 pub use dir::TempDir;
 pub use ochre_resp::parse::Value;
 pub use ochre_resp::push_command;

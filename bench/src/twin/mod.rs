@@ -1,0 +1,94 @@
+//! Finds the jobs that Ochre survives worse than Redis 8.8 does, at the limit of a container.
+//!
+//! A seed chooses a [`job`] from independent dimensions, so no job is written for a known fault. The
+//! job [`run`]s on Redis and then on Ochre, with each server in a real control group, and the
+//! [`verdict`] compares the two. `--from` and `--count` select the seeds. The run needs root.
+//!
+//! A seed fixes the requests, but not the schedule. So if Ochre fails, Redis runs the job again, and
+//! whatever happens to Redis in any of its runs is allowed to Ochre. Ochre gets no second try.
+
+mod clients;
+mod job;
+mod link;
+mod node;
+mod replies;
+mod report;
+mod run;
+mod shapes;
+mod tape;
+mod verdict;
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use ochre_testkit::{ControlGroup, Program};
+
+use crate::options::Options;
+use crate::tls::Certificate;
+use job::Job;
+use node::Side;
+use run::Input;
+use tape::Corpus;
+use verdict::Comparison;
+
+const MB: u64 = 1 << 20;
+
+/// The most runs of one job on Redis.
+const REDIS_RUNS_MAX: usize = 2;
+
+/// Runs the seeds, and writes the page. Fails if a seed fails, or if too few of them count.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    println!("\n## Under pressure, beside Redis\n");
+    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
+    let redis = Program::At(redis);
+    ControlGroup::try_new(64 * MB).context("cannot make a control group, which needs root")?;
+    let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+
+    let corpus = Corpus::new()?;
+    let certificate = Certificate::new()?;
+    let mut comparisons = Vec::new();
+    for seed in (options.first_seed..).take(options.seed_count) {
+        let job = Job::of_seed(seed);
+        println!("{job}");
+        let input = Input::new(&job, &corpus, &certificate);
+        let comparison = compare(&input, Side::Ochre(&options.ochre), Side::Redis(&redis))
+            .with_context(|| format!("cannot run seed {seed}"))?;
+        report::print(comparison.as_ref());
+        comparisons.extend(comparison);
+    }
+
+    report::write(options, &redis, &comparisons)?;
+    let failed = Vec::from_iter(comparisons.iter().filter(|it| !it.failures().is_empty()));
+    for comparison in &failed {
+        println!("FAILED {}: {}", comparison.job, comparison.failures_as_text());
+    }
+    ensure!(
+        failed.is_empty(),
+        "{} seeds failed; `twin --from SEED --count 1` runs one",
+        failed.len()
+    );
+    ensure!(
+        verdict::enough_seeds_count(comparisons.len(), options.seed_count),
+        "Redis was killed in more than a fifth of the seeds"
+    );
+    Ok(())
+}
+
+/// Runs one job on both servers. Returns `None` if Redis does not survive it.
+fn compare(input: &Input<'_>, ochre: Side<'_>, redis: Side<'_>) -> Result<Option<Comparison>> {
+    let of_redis = run::run(input, redis)?;
+    if of_redis.has_died() {
+        return Ok(None);
+    }
+    let of_ochre = run::run(input, ochre)?;
+    let mut comparison = Comparison { job: input.job.clone(), ochre: of_ochre, redis: of_redis };
+
+    for _ in 1..REDIS_RUNS_MAX {
+        if comparison.failures().is_empty() {
+            break;
+        }
+        comparison.redis.allow(run::run(input, redis)?);
+    }
+    // A crash is a fault whatever Redis does.
+    Ok((comparison.ochre.has_crashed || !comparison.redis.has_died()).then_some(comparison))
+}

@@ -1,0 +1,211 @@
+//! Compares the outcomes of one job on Ochre and on Redis.
+//!
+//! A failure rests on counts, never on a comparison of times. Memory, lag and CPU time have aims,
+//! which are reported and fail nothing.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use super::MB;
+use super::clients::Tally;
+use super::job::Job;
+
+/// The measurements of one run.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Outcome {
+    /// The roles in whose control group the kernel has killed a process.
+    pub(super) killed: BTreeSet<&'static str>,
+    /// Whether a server has ended for another reason.
+    pub(super) has_crashed: bool,
+    /// The counts of all clients. Its replies are only those to the job's own requests.
+    pub(super) tally: Tally,
+    /// The steps that have failed, or that the run has waited for in vain.
+    pub(super) unfinished: BTreeSet<&'static str>,
+    pub(super) full_syncs: u64,
+    /// The CPU time of the primary, from the first request of the clients.
+    pub(super) cpu_ns: u64,
+    pub(super) peak_bytes: u64,
+    pub(super) replica_peak_bytes: u64,
+    /// The largest lag of the replica while its link was up.
+    pub(super) lag_bytes: u64,
+    pub(super) time: Duration,
+    /// Refused events and warnings from the logs, which help to explain a failure.
+    pub(super) notes: Vec<String>,
+}
+
+impl Outcome {
+    pub(super) fn has_died(&self) -> bool {
+        !self.killed.is_empty() || self.has_crashed
+    }
+
+    /// Adds what has gone wrong in another run of the same job. The measurements stay.
+    pub(super) fn allow(&mut self, other: Self) {
+        self.killed.extend(other.killed);
+        self.has_crashed |= other.has_crashed;
+        self.unfinished.extend(other.unfinished);
+        self.full_syncs = self.full_syncs.max(other.full_syncs);
+        self.tally.closed = self.tally.closed.max(other.tally.closed);
+        self.tally.has_stalled |= other.tally.has_stalled;
+        self.tally.errors.extend(other.tally.errors);
+    }
+}
+
+/// One way in which Ochre has done worse than Redis.
+#[derive(Debug, PartialEq)]
+pub(super) enum Failure {
+    Killed { role: &'static str },
+    Crashed,
+    Errors { kind: String, count: u64 },
+    Closed { count: u64 },
+    FullSyncs { ochre: u64, redis: u64 },
+    Stalled,
+    Unfinished { step: &'static str },
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Killed { role } => write!(f, "the kernel killed the {role}"),
+            Self::Crashed => write!(f, "a server crashed"),
+            Self::Errors { kind, count } => write!(f, "{count} errors `{kind}`"),
+            Self::Closed { count } => write!(f, "{count} closed connections"),
+            Self::FullSyncs { ochre, redis } => {
+                write!(f, "{ochre} full synchronizations instead of {redis}")
+            }
+            Self::Stalled => write!(f, "clients waited in vain for replies"),
+            Self::Unfinished { step } => write!(f, "{step} did not finish"),
+        }
+    }
+}
+
+/// A job that counts, with both outcomes.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    pub(super) job: Job,
+    pub(super) ochre: Outcome,
+    pub(super) redis: Outcome,
+}
+
+impl Comparison {
+    pub(super) fn failures(&self) -> Vec<Failure> {
+        let Self { ochre, redis, .. } = self;
+        // All other failures would follow from these.
+        if ochre.has_died() {
+            let killed = ochre.killed.iter().map(|role| Failure::Killed { role });
+            return killed.chain(ochre.has_crashed.then_some(Failure::Crashed)).collect();
+        }
+
+        let mut failures = Vec::new();
+        for (kind, &count) in &ochre.tally.errors {
+            if !redis.tally.errors.contains_key(kind) {
+                failures.push(Failure::Errors { kind: kind.clone(), count });
+            }
+        }
+        if ochre.tally.closed > 0 && redis.tally.closed == 0 {
+            failures.push(Failure::Closed { count: ochre.tally.closed });
+        }
+        if ochre.full_syncs > redis.full_syncs {
+            failures.push(Failure::FullSyncs { ochre: ochre.full_syncs, redis: redis.full_syncs });
+        }
+        if ochre.tally.has_stalled && !redis.tally.has_stalled {
+            failures.push(Failure::Stalled);
+        }
+        let steps = ochre.unfinished.difference(&redis.unfinished);
+        failures.extend(steps.map(|step| Failure::Unfinished { step }));
+        failures
+    }
+
+    pub(super) fn failures_as_text(&self) -> String {
+        Vec::from_iter(self.failures().iter().map(Failure::to_string)).join(", ")
+    }
+
+    /// Ochre's peak memory as a share of the aim, which is 1.2 times Redis' and 20 MB. With a
+    /// replica, it is the larger of the two shares.
+    pub(super) fn memory_share(&self) -> f64 {
+        let share = |ochre: u64, redis: u64| ochre as f64 / (redis * 6 / 5 + 20 * MB) as f64;
+        let of_replica = share(self.ochre.replica_peak_bytes, self.redis.replica_peak_bytes);
+        share(self.ochre.peak_bytes, self.redis.peak_bytes).max(of_replica)
+    }
+
+    /// The lag of Ochre's replica as a share of the aim, which is twice Redis' and 32 MB.
+    pub(super) fn lag_share(&self) -> Option<f64> {
+        let aim = 2 * self.redis.lag_bytes + 32 * MB;
+        self.job.has_any_replica().then(|| self.ochre.lag_bytes as f64 / aim as f64)
+    }
+
+    /// Ochre's CPU time for a reply, divided by Redis'. A slow job may end before its last request.
+    pub(super) fn cpu_ratio(&self) -> Option<f64> {
+        let for_a_reply = |it: &Outcome| {
+            let is_known = !it.has_died() && it.tally.replies > 0 && it.cpu_ns > 0;
+            is_known.then(|| it.cpu_ns as f64 / it.tally.replies as f64)
+        };
+        Some(for_a_reply(&self.ochre)? / for_a_reply(&self.redis)?)
+    }
+}
+
+/// Whether Redis was killed in at most a fifth of the seeds. Fewer than five seeds have no fifth, so
+/// that a single seed can be run again.
+pub(super) fn enough_seeds_count(counted: usize, all: usize) -> bool {
+    all < 5 || (all - counted) * 5 <= all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compared(ochre: Outcome, redis: Outcome) -> Comparison {
+        Comparison { job: Job { has_replica: true, ..Job::of_seed(0) }, ochre, redis }
+    }
+
+    fn troubled(kind: &str, closed: u64, full_syncs: u64) -> Outcome {
+        let tally = Tally { errors: [(kind.to_owned(), 3)].into(), closed, ..Tally::default() };
+        Outcome { tally, full_syncs, ..Outcome::default() }
+    }
+
+    #[test]
+    fn only_trouble_that_redis_lacks_is_a_failure() {
+        assert_eq!(compared(troubled("OOM", 9, 1), troubled("OOM", 1, 2)).failures(), []);
+        assert_eq!(
+            compared(troubled("BUSY", 9, 2), troubled("OOM", 0, 1)).failures(),
+            [
+                Failure::Errors { kind: "BUSY".into(), count: 3 },
+                Failure::Closed { count: 9 },
+                Failure::FullSyncs { ochre: 2, redis: 1 },
+            ]
+        );
+    }
+
+    #[test]
+    fn a_kill_hides_the_failures_that_follow_from_it() {
+        let killed = Outcome { killed: ["replica"].into(), ..troubled("OOM", 9, 2) };
+        let failures = compared(killed, Outcome::default()).failures();
+        assert_eq!(failures, [Failure::Killed { role: "replica" }]);
+    }
+
+    #[test]
+    fn trouble_in_any_run_of_redis_is_allowed() {
+        let mut comparison = compared(troubled("OOM", 9, 2), Outcome::default());
+        comparison.redis.allow(troubled("OOM", 1, 2));
+        assert_eq!(comparison.failures(), []);
+    }
+
+    #[test]
+    fn a_missed_aim_is_no_failure() {
+        let of = |peak, lag| Outcome {
+            peak_bytes: peak * MB,
+            lag_bytes: lag * MB,
+            ..Outcome::default()
+        };
+        let comparison = compared(of(280, 156), of(100, 10));
+        assert_eq!((comparison.memory_share(), comparison.lag_share()), (2.0, Some(3.0)));
+        assert_eq!(comparison.failures(), []);
+    }
+
+    #[test]
+    fn redis_may_be_killed_in_a_fifth_of_the_seeds() {
+        assert!(enough_seeds_count(160, 200));
+        assert!(!enough_seeds_count(159, 200));
+        assert!(enough_seeds_count(0, 1));
+    }
+}
