@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ochre_testkit::oracle::Resp;
-use ochre_testkit::time::Instant;
 use ochre_testkit::{Server, Value};
 
 use crate::support::{debug_server, text_of};
@@ -324,9 +323,12 @@ fn watching_many_keys_takes_linear_time() {
     let server = debug_server(&[]);
     let mut command: Vec<String> = (0..200_000).map(|key| key.to_string()).collect();
     command[0] = "WATCH".into();
-    let began = Instant::now();
-    assert_eq!(text_of(&server.client().cmd(&command)), "OK");
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    let client = &mut server.client();
+    assert_eq!(text_of(&client.timeout(Duration::from_secs(120)).cmd(&command)), "OK");
+
+    // CPU time does not depend on the machine's load. A quadratic search would take minutes.
+    let seconds: f64 = client.info("cpu", "used_cpu_user").parse().unwrap();
+    assert!(seconds < 20.0, "{seconds}");
 }
 
 /// Redisson's atomic batch with `skipResult()`.
