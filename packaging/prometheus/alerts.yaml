@@ -47,6 +47,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot write its data to disk'
           description: *next
+      - alert: OchreIgnoredSnapshot
+        expr: ochre_finding_level{rule="ignored-snapshot"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has loaded its AOF instead of a restored snapshot'
+          description: *next
       - alert: OchreBackup
         expr: ochre_finding_level{rule="backup"} > 0
         for: 5m
@@ -109,6 +116,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is running out of memory'
           description: *next
+      - alert: OchreNoMaxmemory
+        expr: ochre_finding_level{rule="no-maxmemory"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a container limit, but no maxmemory'
+          description: *next
+      - alert: OchreOverhead
+        expr: ochre_finding_level{rule="overhead"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} holds much memory that eviction cannot free'
+          description: *next
       - alert: OchreFragmentation
         expr: ochre_finding_level{rule="fragmentation"} > 0
         for: 15m
@@ -157,6 +178,13 @@ groups:
         labels: {severity: *severity}
         annotations:
           summary: '{{ $labels.instance }} has a client that does not read its replies'
+          description: *next
+      - alert: OchreCutOff
+        expr: ochre_finding_level{rule="cut-off"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has disconnected a client at a limit'
           description: *next
       - alert: OchreCertificate
         expr: ochre_finding_level{rule="certificate"} > 0

@@ -61,6 +61,8 @@ pub(crate) enum Mode {
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) target: Target,
+    /// `-n` has named the database.
+    pub(crate) names_db: bool,
     pub(crate) mode: Mode,
     /// The command, or the arguments of `--eval` or `--cluster`.
     pub(crate) command: Vec<Word>,
@@ -229,7 +231,10 @@ impl Options {
                 let limit = args.seconds().ok().context("Invalid connection timeout for -t.")?;
                 self.target.timeout = Some(limit).filter(|limit| !limit.is_zero());
             }
-            "-n" => self.target.db = args.parsed()?,
+            "-n" => {
+                self.target.db = args.parsed()?;
+                self.names_db = true;
+            }
             "--name" => self.target.name = Some(args.value()?),
             "-2" => self.keeps_resp2 = true,
             "-c" => self.follows_redirects = true,

@@ -65,7 +65,7 @@ function entriesOf(prefix, search, groups) {
   } else {
     for (const { pattern, keys } of groups) {
       const id = escaped(pattern);
-      const isLiteral = !/^(\{id\}|\*)(:|$)/.test(below(id));
+      const isLiteral = !/\{id\}|\*$/.test(firstPart(below(id)));
       if (id.startsWith(prefix) && isLiteral) entry(below(id)).estimate += keys;
     }
   }

@@ -505,6 +505,29 @@ export const zh = {
   'Memory reached maxmemory {0} ago. {1} keys were evicted since.':
     '内存在 {0} 前到达 maxmemory，此后淘汰了 {1} 个键。',
   'Evictions have begun': '已开始淘汰键',
+  'The start has loaded the AOF, and ignored {0}': '启动时加载了 AOF，忽略了 {0}',
+  'The next save overwrites that file. To load it instead, run SHUTDOWN NOSAVE, move the AOF directory away, and start again.':
+    '下一次保存会覆盖该文件。若要加载它，请执行 SHUTDOWN NOSAVE，移走 AOF 目录，再重新启动。',
+  'This replica fails to synchronize': '此副本同步失败',
+  'Failed attempts in {0}: {1}. The logs of both servers have the reason.':
+    '{0} 内失败 {1} 次。原因见两台服务器的日志。',
+  'This replica has not finished its synchronization': '此副本尚未完成同步',
+  'It has lacked the writes of its primary for {0}.': '它缺少主节点的写入已有 {0}。',
+  'The container has a memory limit, but maxmemory is not set': '容器有内存上限，但未设置 maxmemory',
+  'The kernel kills the server at {0}. Set maxmemory below that, in bytes or as a percentage.':
+    '内存达到 {0} 时内核会杀死服务器。请把 maxmemory 设得更低，可用字节数或百分比。',
+  '{0} are in use that eviction cannot free': '有 {0} 内存无法通过淘汰释放',
+  'Look for a slow snapshot, a replica that lags, or many connections.':
+    '请检查是否有缓慢的快照、落后的副本或大量连接。',
+  'Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them.':
+    '客户端读取回复太慢。可在 CLIENT LIST 中查看 omem，并用 maxmemory-clients 加以限制。',
+  'The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.':
+    'CLIENT TRACKING 的表很大。请调低 tracking-table-max-keys。',
+  'A client was cut off {0} ago': '{0} 前有客户端被断开',
+  'It had too much unsent output, and has lost replies or messages. The log names it.':
+    '它未发送的输出过多，已丢失回复或消息。日志中记录了该客户端。',
+  'Its input exceeded client-query-buffer-limit.': '它的输入超过了 client-query-buffer-limit。',
+  'All clients together exceeded maxmemory-clients.': '所有客户端合计超过了 maxmemory-clients。',
   'p99 latency rose to {0}': 'p99 延迟升到 {0}',
   '{0} ago. It is usually below {1}.': '{0} 前。平时低于 {1}。',
   '{0} took {1}': '{0} 耗时 {1}',

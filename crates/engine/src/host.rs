@@ -251,8 +251,6 @@ pub struct Facts {
     pub supervised: String,
     /// Memory of the machine in bytes, if the system tells it.
     pub system_memory: Option<usize>,
-    /// Maximum memory that the machine, the control group and the resource limits allow, in bytes.
-    pub memory_max: Option<usize>,
     /// The limit of the process's virtual memory in bytes, if there is one.
     pub address_space_max: Option<usize>,
     /// Memory in use just after startup, in bytes.

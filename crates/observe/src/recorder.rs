@@ -152,6 +152,15 @@ impl Recorder {
         let open = Some(&ring.open).filter(|open| open.length_ms > 0 && open.end_s > since_s);
         ring.closed.range(first..).map(|sample| &**sample).chain(open)
     }
+
+    /// The sample in which a counter first grew. A sample tells only that this was before its end,
+    /// so the earliest end of all rings is the most exact.
+    pub fn first(&self, counter: Counter) -> Option<&Sample> {
+        let firsts = RINGS.iter().filter_map(|(step_s, _)| {
+            self.samples(*step_s, 0).find(|sample| sample.count(counter) > 0.0)
+        });
+        firsts.min_by_key(|sample| sample.end_s)
+    }
 }
 
 #[cfg(test)]

@@ -53,42 +53,64 @@ fn milliseconds(us: u64) -> String {
     format!("{:.1} ms", us as f64 / 1000.0)
 }
 
-/// Runs `--prefixes`.
+/// Runs `--prefixes`, on the named database or else on each one that has keys.
 pub(super) fn prefixes(options: &Options) -> Result<()> {
     each_server(options, |target| {
         let connection = &mut target.connect()?;
-        let began = Instant::now();
-        let mut usage = Record(connection.ask_line("MEMORY PREFIXES")?);
-        while usage.number("complete") == 0 && began.elapsed() < WALK_WAIT {
-            std::thread::sleep(Duration::from_millis(100));
-            usage = Record(connection.ask_line("MEMORY PREFIXES")?);
+        if options.names_db || target.db != 0 {
+            return print_prefixes(connection, target.db, options);
         }
 
-        let groups = usage.get("prefixes").and_then(Value::items).unwrap_or_default();
-        let groups = Vec::from_iter(groups.iter().filter_map(|it| it.items()?.first_chunk::<4>()));
-        let total = groups.iter().fold(0u64, |sum, [.., bytes]| sum.saturating_add(amount(bytes)));
-        let row = |[pattern, kind, keys, bytes]: &[Value; 4]| {
-            let bytes = amount(bytes);
-            [
-                human(bytes),
-                percent(bytes, total),
-                amount(keys).to_string(),
-                line(kind),
-                line(pattern),
-            ]
+        let databases = match connection.databases() {
+            // A user who may not run INFO still gets database 0.
+            Err(error) if is_refusal(&error, "") => BTreeMap::new(),
+            databases => databases?,
         };
-        let rows = groups.into_iter().take(options.top.unwrap_or(ROWS)).map(row);
-        print(["memory", "share", "keys", "type", "pattern"], rows.collect());
+        if databases.is_empty() {
+            return print_prefixes(connection, 0, options);
+        }
 
-        let visited = usage.number("visited");
-        if usage.number("complete") == 0 {
-            let keys = usage.number("keys");
-            say!("Estimated from {visited} of {keys} keys. The server goes on counting.");
-        } else {
-            say!("Measured over all {visited} keys of db {}, within the last minute.", target.db);
+        for (at, db) in databases.into_keys().enumerate() {
+            if at > 0 {
+                say!("");
+            }
+            // The connection begins in database 0, and that comes first.
+            if db != 0 {
+                connection.ask_line(&format!("SELECT {db}"))?;
+            }
+            print_prefixes(connection, db, options)?;
         }
         Ok(())
     })
+}
+
+/// Prints the table of the database `db`, which the connection has selected.
+fn print_prefixes(connection: &mut Connection, db: i64, options: &Options) -> Result<()> {
+    let began = Instant::now();
+    let mut usage = Record(connection.ask_line("MEMORY PREFIXES")?);
+    while usage.number("complete") == 0 && began.elapsed() < WALK_WAIT {
+        std::thread::sleep(Duration::from_millis(100));
+        usage = Record(connection.ask_line("MEMORY PREFIXES")?);
+    }
+
+    let groups = usage.get("prefixes").and_then(Value::items).unwrap_or_default();
+    let groups = Vec::from_iter(groups.iter().filter_map(|it| it.items()?.first_chunk::<4>()));
+    let total = groups.iter().fold(0u64, |sum, [.., bytes]| sum.saturating_add(amount(bytes)));
+    let row = |[pattern, kind, keys, bytes]: &[Value; 4]| {
+        let bytes = amount(bytes);
+        [human(bytes), percent(bytes, total), amount(keys).to_string(), line(kind), line(pattern)]
+    };
+    let rows = groups.into_iter().take(options.top.unwrap_or(ROWS)).map(row);
+    print(["memory", "share", "keys", "type", "pattern"], rows.collect());
+
+    let visited = usage.number("visited");
+    if usage.number("complete") == 0 {
+        let keys = usage.number("keys");
+        say!("Estimated from {visited} of {keys} keys of db {db}. The server goes on counting.");
+    } else {
+        say!("Measured over all {visited} keys of db {db}, within the last minute.");
+    }
+    Ok(())
 }
 
 /// A logged command as one short line.

@@ -62,6 +62,23 @@ fn the_advice_on_sizes_fails_no_check() {
 }
 
 #[test]
+fn prefixes_cover_each_database_and_names_without_a_colon() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for (db, word) in [(1, "user_"), (5, "cart")] {
+        client.line(&format!("SELECT {db}"));
+        client.line(&format!(
+            "MSET{}",
+            String::from_iter((0..200).map(|id| format!(" {word}{id} v")))
+        ));
+    }
+
+    let rows = ["200  string  user_{id}\n", "of db 1,", "200  string  cart{id}\n", "of db 5,"];
+    cli(&server, "--prefixes").ends(0, &rows);
+    assert!(!cli(&server, "--prefixes -n 0").ends(0, &["0 keys of db 0"]).output.contains("{id}"));
+}
+
+#[test]
 fn prefixes_slow_commands_and_hot_keys_are_tables() {
     let server = Server::ochre(&["--enable-debug-command", "yes"]);
     let mut client = server.client();

@@ -16,7 +16,7 @@ use ochre_observe::words::Phrase;
 
 use crate::actions::survey;
 use crate::engine::Engine;
-use crate::state::diagnostics::{ObservedState, Totals};
+use crate::state::diagnostics::{CLIENT_LIMITS, ObservedState, Totals};
 use crate::state::primary_link::LinkState;
 
 /// Adds a sample and the events since the last call.
@@ -29,6 +29,7 @@ pub fn record(engine: &Engine, now: Now) {
         let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
         let sample = Sample { slowest_us, ..sample(engine, &totals_before, &totals) };
         engine.diagnostics.recorder.lock().add(&sample);
+        note_cut_offs(engine, &totals_before, &totals);
         for (kind, text) in changes(&state_before, &observed_state) {
             engine.diagnostics.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
         }
@@ -64,15 +65,36 @@ fn totals(engine: &Engine, now: Now) -> (Totals, u64) {
             totals.counts[counter as usize] += count;
         }
 
+        let cut_offs = [
+            stats.output_limit_disconnections,
+            stats.query_limit_disconnections,
+            stats.evicted_clients,
+        ];
+        for (sum, count) in totals.cut_offs.iter_mut().zip(cut_offs) {
+            *sum += count;
+        }
+
         totals.busy_us.push(stats.busy_us());
         slowest_ns = slowest_ns.max(std::mem::take(&mut stats.slowest_ns));
     }
     (totals, slowest_ns)
 }
 
+/// The growth of a counter between two readings. CONFIG RESETSTAT may have set it back.
+fn grown(before: u64, now: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
+}
+
+/// Records the time if a client has been disconnected at a limit.
+fn note_cut_offs(engine: &Engine, before: &Totals, now: &Totals) {
+    for (at, limit) in CLIENT_LIMITS.into_iter().enumerate() {
+        if grown(before.cut_offs[at], now.cut_offs[at]) > 0 {
+            *engine.diagnostics.last_cut_off.lock() = Some((now.steady_ms, limit));
+        }
+    }
+}
+
 fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
-    // CONFIG RESETSTAT sets the counters back.
-    let grown = |before: u64, now: u64| now.checked_sub(before).unwrap_or(now);
     let mut busy_ms = [0; LOOPS];
     for (at, (before, now)) in before.busy_us.iter().zip(&now.busy_us).enumerate() {
         let ms = u16::try_from(grown(*before, *now) / 1000).unwrap_or(u16::MAX);

@@ -21,6 +21,7 @@ use crate::maintenance::prefixes;
 use crate::state::clients::{ClientInfo, FLAG_PUBSUB, FLAG_REPLICA};
 use crate::state::primary_link::LinkState;
 use crate::state::slot_migration::Side;
+use crate::state::tracking::TableSize;
 
 /// Time without a finished iteration after which an event loop counts as stuck, in milliseconds.
 const STUCK_MS: i64 = 10_000;
@@ -28,13 +29,23 @@ const STUCK_MS: i64 = 10_000;
 pub(super) fn section(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     let facts = &server.facts;
+    let settings = &server.runtime.settings;
+
+    // The container's limit may have changed since the start.
+    let fixed_limits = [facts.system_memory, facts.address_space_max].into_iter().flatten();
+    let limits = fixed_limits.map(|bytes| bytes as u64).chain(settings.container_limit);
     fields!(out,
         START_TIME: server.now.date_s(facts.started_s),
-        PROCESS_MEMORY_MAX: facts.memory_max.unwrap_or(0),
+        PROCESS_MEMORY_MAX: limits.min().unwrap_or(0),
+        CONTAINER_MEMORY_LIMIT: settings.container_limit.unwrap_or(0),
+        TRACKING_TABLE_BYTES: engine.tracking.size(TableSize::default()).memory().max(0),
         SENTINELS_WATCHING: engine.channels.subscribers(Kind::Channel, b"__sentinel__:hello"),
     );
     if let Some(expiry_s) = facts.certificate_expiry_s {
         fields!(out, CERTIFICATE_EXPIRY_TIME: expiry_s);
+    }
+    if engine.saves.state().has_ignored_snapshot {
+        fields!(out, IGNORED_SNAPSHOT_FILE: settings.shown(&settings.dbfilename).to_string());
     }
 
     let deletions = engine.diagnostics.deletions.lock();
@@ -59,7 +70,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
 
     symptoms(server, out);
     replication(server, out);
-    fullest_output(server, out);
+    pending_output(server, out);
 
     for index in 0..engine.mailboxes.len() as u16 {
         let stats = engine.stats(index);
@@ -78,6 +89,10 @@ fn symptoms(server: &Observed, out: &mut Report) {
         let seconds = (server.now.steady_ms - at_ms).max(0) / 1000;
         fields!(out, LAST_REFUSAL_CODE: code, LAST_REFUSAL_SECONDS_AGO: seconds);
     }
+    if let Some((at_ms, limit)) = *engine.diagnostics.last_cut_off.lock() {
+        let seconds = (server.now.steady_ms - at_ms).max(0) / 1000;
+        fields!(out, LAST_CUT_OFF_LIMIT: limit, LAST_CUT_OFF_SECONDS_AGO: seconds);
+    }
     if let Some(error) = engine.host.data_directory_error(&server.runtime.settings) {
         fields!(out, DATA_DIRECTORY_ERROR: error);
     }
@@ -90,6 +105,7 @@ fn replication(server: &Observed, out: &mut Report) {
     fields!(out,
         FULL_SYNCS_LAST_HOUR: diagnostics.full_syncs_since(now_ms - 3_600_000),
         HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(i64::MIN) > 0),
+        MASTER_FAILED_SYNCS: server.engine.primary_link.view().failed_syncs,
     );
     if let Some(copy) = &*server.engine.history.set_aside.lock() {
         fields!(out, SET_ASIDE_KEYS: copy.keys);
@@ -99,8 +115,8 @@ fn replication(server: &Observed, out: &mut Report) {
     }
 }
 
-/// Names the client whose pending output is closest to its limit.
-fn fullest_output(server: &Observed, out: &mut Report) {
+/// Sums the pending output of all clients, and names the one that is closest to its limit.
+fn pending_output(server: &Observed, out: &mut Report) {
     let limit = |info: &ClientInfo| {
         let class = if info.has_flag(FLAG_REPLICA) {
             CLASS_REPLICA
@@ -115,6 +131,11 @@ fn fullest_output(server: &Observed, out: &mut Report) {
     let percent =
         |info: &ClientInfo| 100 * info.output_bytes.load(Relaxed) / output_warning(limit(info));
     let clients = server.engine.clients.all();
+
+    let readers = clients.iter().filter(|info| !info.has_flag(FLAG_REPLICA));
+    let total: u64 = readers.map(|info| info.output_bytes.load(Relaxed)).sum();
+    fields!(out, PENDING_OUTPUT_BYTES: total);
+
     if let Some(info) = clients.iter().max_by_key(|info| percent(info)) {
         fields!(out,
             FULLEST_OUTPUT_ADDR: info.addr,

@@ -11,6 +11,10 @@ use ochre_observe::recorder::{COUNTERS, Recorder};
 use ochre_observe::stats::BUCKETS;
 use ochre_os::sync::Mutex;
 
+/// The limits at which the server disconnects a client: its output, its input, and the memory of
+/// all clients.
+pub(crate) const CLIENT_LIMITS: [&str; 3] = ["output", "input", "memory"];
+
 /// The recorded past of one server.
 #[derive(Debug, Default)]
 pub struct Diagnostics {
@@ -24,6 +28,9 @@ pub struct Diagnostics {
     pub(crate) rest_until_s: AtomicI64,
     /// The counters and state of a second ago: the baseline for the next sample and its events.
     pub(crate) last: Mutex<Option<(Totals, ObservedState)>>,
+    /// The last disconnection of a client at a limit: the time in steady milliseconds, and the
+    /// limit's name in [`CLIENT_LIMITS`].
+    pub(crate) last_cut_off: Mutex<Option<(i64, &'static str)>>,
     /// The starts of the latest full synchronizations of replicas, in steady milliseconds.
     full_syncs: Mutex<VecDeque<i64>>,
 }
@@ -51,6 +58,8 @@ pub(crate) struct Totals {
     pub(crate) steady_ms: i64,
     pub(crate) counts: [u64; COUNTERS.len()],
     pub(crate) buckets: [u64; BUCKETS],
+    /// The clients that were disconnected at each of the [`CLIENT_LIMITS`].
+    pub(crate) cut_offs: [u64; CLIENT_LIMITS.len()],
     /// The busy time of each event loop, in microseconds.
     pub(crate) busy_us: Vec<u64>,
 }

@@ -97,6 +97,8 @@ pub struct LinkView {
     pub received: u64,
     /// The snapshot in progress.
     pub incoming: Option<Incoming>,
+    /// Number of full synchronizations that have failed since the link was last up.
+    pub failed_syncs: u32,
     /// The age of the data.
     pub freshness: Freshness,
     /// The primary has said that this replica is ahead, and waits for a failover.
@@ -313,8 +315,13 @@ impl PrimaryLink {
         }
         let mut view = self.view.lock();
         let was_linked = view.state == LinkState::Connected;
+        let was_syncing = view.state == LinkState::Sync;
         change(&mut view);
+        if was_syncing && view.state == LinkState::Connect {
+            view.failed_syncs = view.failed_syncs.saturating_add(1);
+        }
         if view.state == LinkState::Connected {
+            view.failed_syncs = 0;
             view.freshness = Freshness::At(view.last_io_ms);
         } else if was_linked {
             view.freshness = Freshness::At(view.down_since_ms);

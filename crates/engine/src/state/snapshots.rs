@@ -147,6 +147,8 @@ pub struct State {
     pub rewrites: u64,
     /// A complete AOF was disabled or lost, so any later snapshot is newer than it.
     pub aof_left: bool,
+    /// The start has loaded the AOF, and not an RDB file that seems to have been restored.
+    pub has_ignored_snapshot: bool,
     /// The status of backups.
     pub backup: Backup,
 }

@@ -60,6 +60,11 @@ pub(crate) struct TableSize<T = i64> {
 }
 
 impl TableSize {
+    /// A lower bound of the tables' memory, in bytes.
+    pub(crate) fn memory(self) -> i64 {
+        self.bytes + self.keys * size_of::<(Box<[u8]>, Vec<Reader>)>() as i64
+    }
+
     /// Counts a key out, with its readers.
     pub(crate) fn remove(&mut self, name: &[u8], readers: &[Reader]) {
         self.keys -= 1;

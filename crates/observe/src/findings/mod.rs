@@ -80,6 +80,7 @@ const RULES: &[(&str, Rule)] = &[
     ("delayed", delayed),
     ("mass-deletion", mass_deletion),
     ("persistence", persistence),
+    ("ignored-snapshot", ignored_snapshot),
     ("backup", backup),
     ("cluster", cluster),
     ("failed-node", failed_node),
@@ -90,6 +91,8 @@ const RULES: &[(&str, Rule)] = &[
     ("set-aside", set_aside),
     ("no-replica", no_replica),
     ("memory", memory),
+    ("no-maxmemory", no_maxmemory),
+    ("overhead", overhead),
     ("fragmentation", fragmentation),
     ("evictions", evictions),
     ("latency", latency),
@@ -97,6 +100,7 @@ const RULES: &[(&str, Rule)] = &[
     ("hit-ratio", hit_ratio),
     ("clients", clients),
     ("output-buffer", output_buffer),
+    ("cut-off", cut_off),
     ("certificate", certificate),
     ("overload", overload),
     ("uneven-loops", uneven_loops),
@@ -136,6 +140,12 @@ impl Evidence<'_> {
     /// The number of keys in all databases.
     fn keys(&self) -> f64 {
         self.report.rows(Table::DB).filter_map(|(_, db)| db.part(Part::KEYS)?.number()).sum()
+    }
+
+    /// `maxmemory`, or without it the most that the process can get, in bytes; 0 if that is unknown.
+    fn memory_limit(&self) -> f64 {
+        let maxmemory = self.report.number(Field::MAXMEMORY);
+        if maxmemory > 0.0 { maxmemory } else { self.report.number(Field::PROCESS_MEMORY_MAX) }
     }
 
     fn ago(&self, sample: &Sample) -> String {
@@ -308,6 +318,21 @@ fn persistence(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(Action, title, detail, "recovery".into()))
 }
 
+/// Reports for a day that the start has loaded the AOF instead of a restored snapshot.
+fn ignored_snapshot(evidence: &Evidence<'_>) -> Option<Advice> {
+    let file = evidence.report.get(Field::IGNORED_SNAPSHOT_FILE)?;
+    if evidence.report.number(Field::UPTIME_IN_SECONDS) >= DAY_S {
+        return None;
+    }
+
+    let title = phrase!("The start has loaded the AOF, and ignored {0}", file);
+    let detail = phrase!(
+        "The next save overwrites that file. To load it instead, run SHUTDOWN NOSAVE, move the AOF directory away, and start again."
+    );
+    let severity = if evidence.keys() == 0.0 { Action } else { Look };
+    Some(Advice::new(severity, title, detail, "recovery".into()))
+}
+
 fn backup(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
     let next_s = report.number(Field::BACKUP_NEXT_TIME);
@@ -430,21 +455,8 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
         return Some(Advice::new(Action, title, phrase!("The error was: {0}", reason), link));
     }
 
-    let down_s = match report.number(Field::MASTER_LINK_DOWN_SINCE_SECONDS) {
-        // -1 means that the link has never been up.
-        ..0.0 => report.number(Field::UPTIME_IN_SECONDS),
-        seconds => seconds,
-    };
-    if down_s >= 10.0 && report.number(Field::MASTER_SYNC_IN_PROGRESS) == 0.0 {
-        let host = report.text(Field::MASTER_HOST);
-        let port = report.number(Field::MASTER_PORT);
-        let detail = phrase!(
-            "{0}:{1} has not answered for {2}. The log has the reason.",
-            host,
-            port,
-            duration(down_s)
-        );
-        return Some(Advice::new(Action, phrase!("The link to the primary is down"), detail, link));
+    if let Some(advice) = missing_link(report) {
+        return Some(advice);
     }
 
     let number = |replica: &Value, part| replica.part(part).and_then(Value::number).unwrap_or(0.0);
@@ -465,6 +477,43 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
         let detail = phrase!("A failover to it would lose {0} of writes. repl-backpressure-size makes writers wait for it.", size(behind));
         Some(Advice::new(Look, title, detail, link.clone()))
     })
+}
+
+/// Reports a replica that has not followed its primary for ten seconds, whatever it does instead.
+fn missing_link(report: &Report) -> Option<Advice> {
+    let down_s = match report.number(Field::MASTER_LINK_DOWN_SINCE_SECONDS) {
+        // -1 means that the link has never been up.
+        ..0.0 => report.number(Field::UPTIME_IN_SECONDS),
+        seconds => seconds,
+    };
+    if down_s < 10.0 {
+        return None;
+    }
+
+    let down = duration(down_s);
+    let link = "nodes".into();
+    let failed = report.number(Field::MASTER_FAILED_SYNCS);
+    if failed > 0.0 {
+        let title = phrase!("This replica fails to synchronize");
+        let detail = phrase!(
+            "Failed attempts in {0}: {1}. The logs of both servers have the reason.",
+            down,
+            failed
+        );
+        return Some(Advice::new(Action, title, detail, link));
+    }
+
+    if report.number(Field::MASTER_SYNC_IN_PROGRESS) > 0.0 {
+        let title = phrase!("This replica has not finished its synchronization");
+        let detail = phrase!("It has lacked the writes of its primary for {0}.", down);
+        return Some(Advice::new(Look, title, detail, link));
+    }
+
+    let host = report.text(Field::MASTER_HOST);
+    let port = report.number(Field::MASTER_PORT);
+    let detail =
+        phrase!("{0}:{1} has not answered for {2}. The log has the reason.", host, port, down);
+    Some(Advice::new(Action, phrase!("The link to the primary is down"), detail, link))
 }
 
 /// Reports replicas that begin anew again and again. Each may need one full synchronization to start.
@@ -530,8 +579,7 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
         return None;
     }
 
-    let limit =
-        if maxmemory > 0.0 { maxmemory } else { evidence.report.number(Field::PROCESS_MEMORY_MAX) };
+    let limit = evidence.memory_limit();
     if limit > 0.0 && used >= 0.95 * limit {
         let detail =
             phrase!("{0} of {1} are in use, and no key is evicted.", size(used), size(limit));
@@ -560,6 +608,47 @@ fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(Look, title, detail, "keys".into()))
 }
 
+/// Reports a container whose limit nothing keeps the data from reaching.
+fn no_maxmemory(evidence: &Evidence<'_>) -> Option<Advice> {
+    let limit = evidence.report.number(Field::CONTAINER_MEMORY_LIMIT);
+    if limit == 0.0 || evidence.report.number(Field::MAXMEMORY) > 0.0 {
+        return None;
+    }
+
+    let title = phrase!("The container has a memory limit, but maxmemory is not set");
+    let detail = phrase!(
+        "The kernel kills the server at {0}. Set maxmemory below that, in bytes or as a percentage.",
+        size(limit)
+    );
+    Some(Advice::new(Look, title, detail, "overview".into()))
+}
+
+/// Reports memory that eviction cannot free, once it takes the fifth that a container has on top of
+/// `maxmemory`. No single client or table has to be near a limit of its own.
+fn overhead(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let limit = evidence.memory_limit();
+    let bytes = report.number(Field::MEM_NOT_COUNTED_FOR_EVICT);
+    if limit == 0.0 || bytes < (limit / 5.0).max(8e6) {
+        return None;
+    }
+
+    let replies = report.number(Field::PENDING_OUTPUT_BYTES);
+    let tracking = report.number(Field::TRACKING_TABLE_BYTES);
+    let detail = if replies.max(tracking) < bytes / 4.0 {
+        phrase!("Look for a slow snapshot, a replica that lags, or many connections.")
+    } else if replies >= tracking {
+        phrase!(
+            "Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them."
+        )
+    } else {
+        phrase!("The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.")
+    };
+
+    let title = phrase!("{0} are in use that eviction cannot free", size(bytes));
+    Some(Advice::new(if bytes >= limit { Action } else { Look }, title, detail, "nodes".into()))
+}
+
 /// Reports resident memory that is twice the used memory, and at least 200 MB more.
 fn fragmentation(evidence: &Evidence<'_>) -> Option<Advice> {
     let used = evidence.report.number(Field::USED_MEMORY);
@@ -577,8 +666,7 @@ fn fragmentation(evidence: &Evidence<'_>) -> Option<Advice> {
 }
 
 fn evictions(evidence: &Evidence<'_>) -> Option<Advice> {
-    let first =
-        evidence.recorder.samples(60, 0).find(|sample| sample.count(Counter::Evicted) > 0.0)?;
+    let first = evidence.recorder.first(Counter::Evicted)?;
     if evidence.steady_s - first.end_s >= HOUR_S {
         return None;
     }
@@ -611,7 +699,9 @@ fn latency(evidence: &Evidence<'_>) -> Option<Advice> {
 }
 
 fn slow_command(evidence: &Evidence<'_>) -> Option<Advice> {
-    let worst = evidence.last(HOUR_S).max_by_key(|sample| sample.slowest_us)?;
+    // A sample of one second ends earlier than its sum, so it gives the exact age.
+    let samples = evidence.last(HOUR_S).chain(evidence.recorder.samples(1, 0));
+    let worst = samples.max_by_key(|sample| (sample.slowest_us, -sample.end_s))?;
     if worst.slowest_us < 250_000 {
         return None;
     }
@@ -680,6 +770,24 @@ fn output_buffer(evidence: &Evidence<'_>) -> Option<Advice> {
     } else {
         phrase!("{0} wait to be sent. It has no output limit.", size(bytes))
     };
+    Some(Advice::new(Look, title, detail, "nodes".into()))
+}
+
+/// Reports for an hour that the server has disconnected a client at a limit.
+fn cut_off(evidence: &Evidence<'_>) -> Option<Advice> {
+    let ago_s = evidence.report.get(Field::LAST_CUT_OFF_SECONDS_AGO)?.number()?;
+    if ago_s >= HOUR_S as f64 {
+        return None;
+    }
+
+    let detail = match evidence.report.text(Field::LAST_CUT_OFF_LIMIT) {
+        "output" => phrase!(
+            "It had too much unsent output, and has lost replies or messages. The log names it."
+        ),
+        "input" => phrase!("Its input exceeded client-query-buffer-limit."),
+        _ => phrase!("All clients together exceeded maxmemory-clients."),
+    };
+    let title = phrase!("A client was cut off {0} ago", duration(ago_s.max(1.0)));
     Some(Advice::new(Look, title, detail, "nodes".into()))
 }
 

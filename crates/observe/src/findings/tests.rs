@@ -208,3 +208,42 @@ fn overload_needs_all_loops() {
     assert_eq!(with_history(|it| it.busy_ms[..2].fill(950)), "All event loops are busy");
     assert_eq!(with_history(|it| it.busy_ms[..2].copy_from_slice(&[1000, 940])), "");
 }
+
+#[test]
+fn a_replica_is_reported_until_it_has_synchronized() {
+    let syncing = |seconds: i64, failed: i64| with_fields!(MASTER_SYNC_IN_PROGRESS: 1, MASTER_LINK_DOWN_SINCE_SECONDS: seconds, MASTER_FAILED_SYNCS: failed);
+    assert_eq!(syncing(10, 0), "This replica has not finished its synchronization");
+    assert_eq!(syncing(10, 1), "This replica fails to synchronize");
+    assert_eq!([syncing(9, 0), syncing(9, 1)], ["", ""]);
+}
+
+#[test]
+fn overhead_needs_a_fifth_of_maxmemory_and_some_megabytes() {
+    let of = |maxmemory: i64, bytes: i64| with_fields!(MAXMEMORY_POLICY: "allkeys-lru", MAXMEMORY: maxmemory, MEM_NOT_COUNTED_FOR_EVICT: bytes);
+    assert_eq!(of(500 << 20, 100 << 20), "100 MB are in use that eviction cannot free");
+    assert_eq!([of(500 << 20, 99 << 20), of(1 << 20, 7 << 20), of(0, 1 << 30)], ["", "", ""]);
+}
+
+#[test]
+fn a_container_needs_maxmemory() {
+    assert!(with_fields!(CONTAINER_MEMORY_LIMIT: 8u64 << 30).contains("maxmemory is not set"));
+    assert_eq!(with_fields!(CONTAINER_MEMORY_LIMIT: 8u64 << 30, MAXMEMORY: 6u64 << 30), "");
+}
+
+#[test]
+fn a_cut_off_client_is_reported_for_an_hour_and_an_ignored_snapshot_for_a_day() {
+    assert_eq!(with_fields!(LAST_CUT_OFF_SECONDS_AGO: 3540), "A client was cut off 59 min ago");
+    assert_eq!(with_fields!(LAST_CUT_OFF_SECONDS_AGO: 3600), "");
+
+    let after = |seconds: i64| with_fields!(IGNORED_SNAPSHOT_FILE: "f", UPTIME_IN_SECONDS: seconds);
+    assert_eq!([after(86_399), after(86_400)], ["The start has loaded the AOF, and ignored f", ""]);
+}
+
+#[test]
+fn the_age_of_the_first_eviction_is_exact_to_the_second() {
+    let history =
+        |it: &mut Sample| it.counts[Counter::Evicted as usize] = f32::from(it.end_s >= NOW - 45);
+    let findings = Server { report: Report::default(), history, deletions: Vec::new() }.findings();
+    let detail = findings[0].detail.to_string();
+    assert_eq!(detail, "Memory reached maxmemory 45 s ago. 46 keys were evicted since.");
+}

@@ -6,6 +6,7 @@
 //! - [`save`]: writing the RDB file atomically;
 //! - [`sync`]: a snapshot for a replica;
 //! - [`load`]: RDB loading;
+//! - [`ignored`]: the RDB file beside an AOF, which a start does not load;
 //! - [`keep`]: copies of all that a start cuts off or deletes;
 //! - [`leftovers`]: the temporary files of killed servers;
 //! - [`backup`]: scheduled backups;
@@ -18,6 +19,7 @@ pub(crate) mod backup;
 mod capture;
 mod copies;
 pub(crate) mod identity;
+mod ignored;
 pub(crate) mod keep;
 pub(crate) mod leftovers;
 pub(crate) mod load;

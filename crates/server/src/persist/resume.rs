@@ -25,7 +25,7 @@ use crate::process::log;
 
 /// Adopts the replication position of the loaded snapshot in `path`.
 pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> io::Result<()> {
-    let position = position_of_snapshot(engine, path)?;
+    let position = position_of_snapshot(path, engine.saves.state().loaded_keys)?;
     let _all = engine.shards.lock_all();
     history::adopt(engine, position);
     restart::note_start(engine);
@@ -47,13 +47,12 @@ pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> 
     Ok(())
 }
 
-/// The replication position of a snapshot. A snapshot that records none begins a new history. Its
-/// ID is derived from the file's size and first bytes, which include the save date, so each startup
-/// on that file gets the same ID.
-fn position_of_snapshot(engine: &Engine, path: &Path) -> io::Result<Position> {
+/// The replication position of a snapshot with this number of keys. A snapshot that records none
+/// begins a new history. Its ID is derived from the file's size and first bytes, which include the
+/// save date, so each startup on that file gets the same ID.
+pub(super) fn position_of_snapshot(path: &Path, keys: u64) -> io::Result<Position> {
     /// Number of leading bytes that identify a snapshot file.
     const SAMPLE: u64 = 4096;
-    let keys = engine.saves.state().loaded_keys;
     let stated = Origin::read(File::open(path)?).position();
     if let Some(position) = stated.filter(|it| keys == 0 || it.lineage.last_write != Point::EMPTY) {
         return Ok(position);

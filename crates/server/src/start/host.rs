@@ -44,7 +44,7 @@ use crate::persist::{load, save};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::usage::{cpu_time, executable, memory_max, system_memory, system_name};
+use crate::process::usage::{cpu_time, executable, system_memory, system_name};
 use crate::process::{enter_dir, instance, log, open_files, reason, text_file};
 use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
@@ -153,7 +153,6 @@ impl Process {
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
             address_space_max: crate::process::usage::address_space_max(),
-            memory_max: Some(memory_max()),
             ..Facts::default()
         };
         Self {

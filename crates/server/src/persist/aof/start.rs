@@ -27,7 +27,7 @@ use super::rewrite::temporary;
 use super::writer::{Failure, Writer};
 use super::{Aof, Phase, single};
 use crate::persist::load::{at_start, size_at_start, succeed};
-use crate::persist::{keep, resume, save};
+use crate::persist::{ignored, keep, resume, save};
 use crate::process::{log, reason};
 
 fn cannot_open(error: io::Error) -> anyhow::Error {
@@ -85,6 +85,7 @@ impl Aof {
             verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)?;
             resume::after_aof(engine, &directory.path, &directory.manifest, &verdicts)
                 .map_err(cannot_open)?;
+            ignored::report(engine, &directory.path, &directory.manifest);
         }
 
         let opened = open(&mut directory, verdicts, settings);

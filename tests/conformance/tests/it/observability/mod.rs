@@ -3,6 +3,7 @@
 mod at_3am;
 mod browser;
 mod console;
+mod incidents;
 mod metrics;
 mod outages;
 mod recorder;
@@ -18,6 +19,13 @@ fn open_port(client: &mut Client, directive: &str) -> u16 {
     let port = free_port();
     assert_eq!(client.shown(&format!("CONFIG SET {directive} {port}")), "OK");
     port
+}
+
+/// The findings as text. `no-maxmemory` is left out, because the tests may run in a container.
+fn findings(client: &mut Client) -> String {
+    let reply = client.line("RECORDER FINDINGS");
+    let texts = reply.items().unwrap().iter().map(ochre_testkit::line::show);
+    String::from_iter(texts.filter(|text| !text.contains("no-maxmemory")))
 }
 
 /// An HTTP response.

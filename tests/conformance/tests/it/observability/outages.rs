@@ -3,7 +3,7 @@
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir};
 
-use super::{get, open_port};
+use super::{findings, get, open_port};
 use crate::cluster::nodes::Cluster;
 use crate::replication::replica::{await_link, follow, ochre};
 
@@ -16,7 +16,7 @@ struct Doctor {
 impl Doctor {
     /// The server must have no finding yet.
     fn of(mut client: Client) -> Self {
-        assert_eq!(client.shown("RECORDER FINDINGS"), "[]");
+        assert_eq!(findings(&mut client), "");
         Self { metrics_port: open_port(&mut client, "metrics-port"), client }
     }
 
@@ -56,7 +56,7 @@ fn a_pause_and_a_busy_script_are_findings() {
     client.line("CLIENT PAUSE 600000 WRITE");
     doctor.finds("delayed", "CLIENT UNPAUSE ends it");
     client.line("CLIENT UNPAUSE");
-    assert_eq!(client.shown("RECORDER FINDINGS"), "[]");
+    assert_eq!(findings(&mut client), "");
     client.send(&["EVAL", "redis.call('DBSIZE') while true do end", "0"]);
     doctor.finds("delayed", "A script does not end");
     assert_eq!(doctor.client.shown("SCRIPT KILL"), "OK");
@@ -82,7 +82,7 @@ fn downloads_of_the_snapshot_are_no_replicas() {
         download.send(&["SYNC"]);
         download.until_closed();
     }
-    assert_eq!(server.client().shown("RECORDER FINDINGS"), "[]");
+    assert_eq!(findings(&mut server.client()), "");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_replica_that_returns_with_writes_of_its_own_does_not_accuse_its_primary() {
     follow(&mut client, &primary);
     await_link(&mut client);
     assert!(client.shown("RECORDER FINDINGS").contains("set-aside"));
-    assert_eq!(primary.client().shown("RECORDER FINDINGS"), "[]");
+    assert_eq!(findings(&mut primary.client()), "");
 }
 
 #[test]

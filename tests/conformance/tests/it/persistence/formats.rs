@@ -16,6 +16,9 @@ use super::loading::try_start;
 use crate::replication::replay::copy;
 use crate::support::reply_text;
 
+/// The snapshot of a server that was killed before it could rename the file.
+const LEFTOVER: &str = "temp-ochre-0123456789abcdef-0.rdb";
+
 /// A copy of the files of version 0.1.
 fn fixture() -> TempDir {
     let dir = TempDir::new("formats");
@@ -130,7 +133,7 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
     ] {
         let dir = fixture();
         fs::write(dir.join(file), content).unwrap();
-        fs::write(dir.join("temp-9999999.rdb"), snapshot(b"")).unwrap();
+        fs::write(dir.join(LEFTOVER), snapshot(b"")).unwrap();
         let before = files(dir.path());
 
         let mut options = vec!["--min-sync-replicas", "1", "--aclfile", "users.acl"];
@@ -149,10 +152,20 @@ fn a_newer_format_stops_the_start_and_changes_no_file() {
 #[test]
 fn a_complete_leftover_goes_once_the_aof_has_loaded() {
     let dir = fixture();
-    fs::rename(dir.join("dump.rdb"), dir.join("temp-9999999.rdb")).unwrap();
+    fs::rename(dir.join("dump.rdb"), dir.join(LEFTOVER)).unwrap();
 
     let _server = dir.server(&["--appendonly", "yes"]);
-    wait_until("it is removed", || !dir.join("temp-9999999.rdb").exists());
+    wait_until("it is removed", || !dir.join(LEFTOVER).exists());
+}
+
+#[test]
+fn an_operators_copy_stays_although_the_aof_has_loaded() {
+    let dir = fixture();
+    fs::copy(dir.join("dump.rdb"), dir.join("temp-270103.rdb")).unwrap();
+
+    let server = dir.server(&["--appendonly", "yes"]);
+    wait_until("it has loaded", || server.log().contains("Ready to accept"));
+    assert!(dir.join("temp-270103.rdb").exists());
 }
 
 #[test]
@@ -163,11 +176,11 @@ fn a_complete_leftover_stays_beside_an_outdated_aof() {
         assert_eq!(server.client().shown(line), "OK");
     }
     server.kill();
-    fs::copy(dir.join("dump.rdb"), dir.join("temp-9999999.rdb")).unwrap();
+    fs::copy(dir.join("dump.rdb"), dir.join(LEFTOVER)).unwrap();
 
     let server = dir.server(&["--appendonly", "yes"]);
     wait_until("it has loaded", || server.log().contains("Ready to accept"));
-    assert!(dir.join("temp-9999999.rdb").exists());
+    assert!(dir.join(LEFTOVER).exists());
 }
 
 /// `OCHRE_OTHER_SERVER` is a build for another processor, or of an older commit.

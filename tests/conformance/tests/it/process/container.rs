@@ -1,6 +1,12 @@
 //! The server within a container's limits. `packaging/check` tests the image itself.
 
+use std::process::Command;
+
+use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Program, Server, TempDir};
+
+/// A limit of 256 MB. Only the soft one is set, so that a test can raise it.
+const LIMITED: &[&str] = &["prlimit", "--rss=268435456:"];
 
 #[test]
 fn a_maxmemory_that_does_not_fit_is_logged() {
@@ -10,6 +16,49 @@ fn a_maxmemory_that_does_not_fit_is_logged() {
     server.client().line("CONFIG SET maxmemory 1000000gb");
     assert!(server.log().contains(WARNING));
     assert!(Server::ochre(&["--maxmemory", "1000000gb"]).log().contains(WARNING));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn the_log_and_the_doctor_name_a_limit_without_maxmemory() {
+    const WORDS: &str = "but maxmemory is not set";
+    let server = Server::start_behind(LIMITED, &Program::Ochre, &[]);
+    let mut client = server.client();
+    assert!(server.log().contains(WORDS));
+    assert!(client.shown("RECORDER FINDINGS").contains(WORDS));
+
+    assert_eq!(client.shown("CONFIG SET maxmemory 50%"), "OK");
+    assert!(!client.shown("RECORDER FINDINGS").contains(WORDS));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_percentage_of_maxmemory_follows_the_limit_and_survives_a_rewrite() {
+    let dir = TempDir::new("percentage");
+    let file = dir.join("ochre.conf");
+    std::fs::write(&file, "maxmemory 75%\n").unwrap();
+    let server = dir.run_behind(LIMITED, &Program::Ochre, &[file.to_str().unwrap()]);
+    let mut client = server.client();
+    assert_eq!(client.shown("CONFIG GET maxmemory"), r#"["maxmemory", "201326592"]"#);
+    assert!(!server.log().contains("maxmemory is not set"));
+
+    let pid = format!("--pid={}", server.pid());
+    assert!(Command::new("prlimit").args([&pid, "--rss=536870912:"]).status().unwrap().success());
+    wait_until("maxmemory follows", || client.info("memory", "maxmemory") == "402653184");
+    assert_eq!(client.shown("CONFIG GET maxmemory"), r#"["maxmemory", "402653184"]"#);
+
+    assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+    assert!(std::fs::read_to_string(&file).unwrap().starts_with("maxmemory 75%\n"));
+}
+
+/// The simulation has no container, wherever the test runs.
+#[test]
+fn a_percentage_of_maxmemory_needs_a_limit() {
+    simulate!();
+    const WORDS: &str = "a percentage needs a memory limit of the container";
+    let server = Server::ochre(&[]);
+    assert!(server.client().shown("CONFIG SET maxmemory 75%").contains(WORDS));
+    assert!(server.client().shown("CONFIG SET maxmemory 0%").contains("between 1 and 100"));
 }
 
 #[test]

@@ -293,7 +293,7 @@ fn bad_snapshot(row: &Row, size: &'static str, logged: &str) {
     let mut witness = row.watch(replica.client());
     ok(&replica, &format!("REPLICAOF 127.0.0.1 {}", false_primary::start(size, b"")));
     await_log(&replica, logged);
-    witness.finds(LINK_DOWN);
+    witness.finds("fails to synchronize");
 }
 
 /// Gives a primary and its replica a key, and starts the primary again without it.
