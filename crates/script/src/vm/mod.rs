@@ -355,9 +355,12 @@ impl<H: Host> Vm<H> {
         !self.collect_garbage() || limit > 0 && self.used_after_gc.get() > limit / 4 * 3
     }
 
-    /// Frees all garbage. Returns false if the collector itself has run out of memory.
+    /// Frees all garbage, between two scripts. Returns false if the collector itself has run out of memory.
     pub fn collect_garbage(&self) -> bool {
         let collected = self.lua.protect(|stack| {
+            // Otherwise each thread would keep the arguments of its last script, however large.
+            self.set_keys_and_args(stack, &[], &[]);
+
             // The first call may end a cycle that has marked garbage as alive.
             stack.collect();
             stack.collect();
@@ -540,6 +543,12 @@ impl<H: Host> Vm<H> {
             return stack.call(2, handler);
         }
 
+        self.set_keys_and_args(stack, keys, args);
+        stack.call(0, handler)
+    }
+
+    /// Sets the globals KEYS and ARGV.
+    fn set_keys_and_args(&self, stack: &mut Stack<'_>, keys: &[&[u8]], args: &[&[u8]]) {
         // If this runs out of memory, the next script freezes the globals again.
         stack.push_kept(&self.prelude.eval_globals);
         stack.set_frozen(false);
@@ -549,8 +558,6 @@ impl<H: Host> Vm<H> {
         stack.set_field(c"ARGV");
         stack.set_frozen(true);
         stack.pop();
-
-        stack.call(0, handler)
     }
 
     /// Writes the value that a script has returned, unless that is an error reply.

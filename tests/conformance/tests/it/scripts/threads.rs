@@ -137,3 +137,13 @@ fn all_interpreters_follow_a_change_of_compat() {
         assert_eq!(eval(&mut client, version), after);
     }
 }
+
+#[test]
+fn an_interpreter_does_not_keep_the_large_arguments_of_its_last_script() {
+    let server = Server::ochre(&[]);
+    let client = &mut server.client();
+    client.cmd(&["EVAL", "return #ARGV[1]", "0", &"v".repeat(8 << 20)]);
+
+    let bytes: usize = client.info("memory", "used_memory_vm_total").parse().unwrap();
+    assert!(bytes < 1 << 20, "{bytes}");
+}
