@@ -35,6 +35,11 @@ fn group_end(engine: &Engine) -> u64 {
     end.saturating_sub(engine.log.largest_record())
 }
 
+/// Whether a replica at `offset` has used up an eighth of the lag that it may have.
+pub fn is_falling_behind(engine: &Engine, settings: &Settings, offset: u64) -> bool {
+    limit(settings).is_some_and(|limit| engine.log.end().saturating_sub(offset) > limit / 8)
+}
+
 /// Whether a replica at `offset` is too far behind. It is then disconnected, and cannot resume there.
 pub fn is_too_far_behind(
     engine: &Engine,

@@ -16,7 +16,7 @@ use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
 use ochre_disk::{File, Replacement, Temporary};
-use ochre_engine::actions::history;
+use ochre_engine::actions::{backlog, history};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::snapshots::{Claim, Work};
@@ -191,6 +191,7 @@ pub(super) struct Cut {
     origin: Option<Origin>,
     /// Throttle the snapshot on a busy machine, because no client waits for it.
     rests: bool,
+    is_for_replicas: bool,
 }
 
 /// The replication position of the snapshot cut.
@@ -312,6 +313,7 @@ impl Cut {
             form,
             origin,
             rests: true,
+            is_for_replicas: matches!(reader, Reader::Replica(_)),
         }
     }
 
@@ -380,6 +382,7 @@ impl Cut {
         let mut sections = Sections::default();
         let mut synced = 0;
         let mut share = Share::new(&self.clock);
+        let log_start = engine.log.end();
 
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {
             if engine.saves.is_cancelled() {
@@ -389,7 +392,9 @@ impl Cut {
                 return records.discard();
             }
 
-            let is_pressed = records.is_pressed();
+            // The longer a transfer takes, the more writes its replicas must catch up with.
+            let is_pressed = records.is_pressed()
+                || self.is_for_replicas && backlog::is_falling_behind(engine, settings, log_start);
             match drain(records, false, &self.sizes, &mut sections, writer) {
                 Ok(keys) => after_keys(engine, keys),
                 Err(error) => result = Err(error),

@@ -11,7 +11,8 @@
 //! forever.
 //!
 //! Failure: if the idle time is unknown, the share stays at the minimum while the server is busy. The
-//! thread does not sleep while writers' captures pile up, because they would exhaust memory.
+//! thread does not sleep while writers' captures pile up, because they would exhaust memory, nor while the
+//! stream for a new replica does.
 
 use std::time::Duration;
 
