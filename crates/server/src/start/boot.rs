@@ -138,6 +138,7 @@ fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     let (config, _) = load(defaults()?, options)?;
     let settings = Settings::of(&config);
     let parts = running::assemble(config, &settings, &Manager::Nobody, false)?;
+    undo::exit_before_memory_ends()?;
     aof::extract::run(parts.engine, dir.as_ref())?;
     Ok(ExitCode::SUCCESS)
 }

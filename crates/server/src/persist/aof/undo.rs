@@ -34,7 +34,7 @@ use ochre_observe::words::{count, size};
 use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
-use crate::process::usage::memory_room;
+use crate::process::usage::{memory_max, memory_room};
 use crate::process::{instance, log, reason};
 use crate::sockets::guest::{Entrance, Guest};
 
@@ -45,6 +45,16 @@ const BATCH_KEYS: usize = 256;
 const BATCH_BYTES: usize = 256 << 10;
 /// Time between two checks for a shutdown.
 const STEP: Duration = Duration::from_millis(100);
+/// Time between two measurements of the memory that is left for the extraction process.
+const MEMORY_WATCH_INTERVAL: Duration = Duration::from_millis(2);
+/// The directives that the extraction process takes from the server.
+const INHERITED: [table::Id; 4] = [
+    table::id("databases"),
+    table::id("compat"),
+    table::id("unknown-module-data"),
+    // Otherwise the old data would take more memory than `check_memory` expects.
+    table::id("value-compression"),
+];
 /// Errors that concern one key only.
 const PER_KEY: [&str; 4] = [
     "MOVED ",
@@ -189,6 +199,20 @@ fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
     Err(StartError::Memory { needed, free })
 }
 
+/// Ends the extraction process when little memory is left, because clients may have filled the server
+/// since [`check_memory`]. The kernel would kill this process too, but on Kubernetes the whole container.
+pub(crate) fn exit_before_memory_ends() -> io::Result<()> {
+    let reserve = (memory_max() / 16).clamp(8 << 20, 256 << 20);
+
+    instance::spawn("memory-watch", move || {
+        while memory_room(reserve) >= reserve {
+            ochre_os::thread::sleep(MEMORY_WATCH_INTERVAL);
+        }
+        eprintln!("too little memory is left. Run ochre-server --recover-from on another machine");
+        ochre_os::process::exit(1);
+    })
+}
+
 /// Starts the process that extracts deleted keys. Returns it with its output.
 fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixStream)> {
     let dir = deletion.hold.as_ref().map(|hold| hold.dir.clone()).unwrap_or_default();
@@ -196,9 +220,7 @@ fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixSt
     command.arg0("ochre-server").arg(OPTION).arg(dir);
     command.args(["--io-threads", "1", "--save", "", "--loglevel", "nothing"]);
     command.args(["--aof-load-truncated", "no", "--latency-tracking", "no"]);
-    for id in
-        const { [table::id("databases"), table::id("compat"), table::id("unknown-module-data")] }
-    {
+    for id in INHERITED {
         let value = String::from_utf8_lossy(&engine.config.lock().show(id)).into_owned();
         command.arg(format!("--{}", id.directive().name)).arg(value);
     }
