@@ -3,7 +3,7 @@
 //! Only data counts: see [`ochre_base::memory`]. A value on its way to the lazy-free thread, and the
 //! part of an index that an evicted key leaves behind, no longer count.
 
-use ochre_base::memory::Working;
+use ochre_base::memory::{self, Working};
 use ochre_command::Key;
 use ochre_command::data::Class;
 use ochre_keyspace::admission::Refusal;
@@ -15,6 +15,9 @@ use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::state::pause::Pause;
 use crate::worker::{Caller, Worker};
+
+/// The size from which the eviction for a command may exceed its time budget, in bytes.
+const LARGE_COMMAND: usize = 32 << 10;
 
 /// The state of memory after [`make_room`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,8 +36,15 @@ pub enum Room {
 
 /// Evicts keys until memory is below `maxmemory` or the time budget runs out. Fails if the keys to
 /// evict are in use. Call `Worker::enter` first.
+///
+/// A large command is about to store `new_bytes`, and frees as much even after the time budget.
+/// Otherwise large values would outrun the eviction of small ones.
 #[cold]
-pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, Refusal> {
+pub fn make_room(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    new_bytes: usize,
+) -> Result<Room, Refusal> {
     let limit = worker.runtime.maxmemory;
     if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // A replica leaves eviction to its primary.
@@ -61,6 +71,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
     let order = order_of(worker);
     let start = engine.host.ticks_ns();
     let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
+    let most = (new_bytes >= LARGE_COMMAND).then(|| memory::counted().saturating_sub(new_bytes));
     let mut evicted = 0u64;
 
     let room = loop {
@@ -91,7 +102,10 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
             break Ok(Room::Enough);
         }
         // After the time budget the command proceeds, as in Redis while eviction makes progress.
-        if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > timeout {
+        if evicted.is_multiple_of(16)
+            && engine.host.ticks_ns() - start > timeout
+            && most.is_none_or(|most| memory::counted() <= most)
+        {
             break Ok(Room::Evicting);
         }
     };
@@ -104,6 +118,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, R
 pub fn make_room_between_commands(
     engine: &'static Engine,
     worker: &mut Worker,
+    new_bytes: usize,
 ) -> Result<Room, Refusal> {
     if worker.runtime.maxmemory == 0 || !worker.is_over_maxmemory() || engine.loading.is_on() {
         return Ok(Room::Enough);
@@ -117,7 +132,7 @@ pub fn make_room_between_commands(
     } else if engine.failover.is_on() {
         Ok(Room::Suspended)
     } else {
-        make_room(engine, worker)
+        make_room(engine, worker, new_bytes)
     };
     worker.runner.leave();
     room
@@ -151,7 +166,7 @@ pub fn tune_curve(engine: &Engine, worker: &Worker) {
         if runtime.policy.is_volatile() { counts.keys().min(expires) } else { counts.keys() };
 
     // Keys with and without a TTL are taken to have the same mean size.
-    let counted = ochre_base::memory::counted();
+    let counted = memory::counted();
     let empty_bytes = engine.host.facts().startup_memory + SHARD_BYTES * engine.shards.count();
     let data_bytes = counted.saturating_sub(empty_bytes);
     let evictable_bytes = data_bytes / counts.keys().max(1) * keys;
@@ -168,7 +183,7 @@ pub fn tune_curve(engine: &Engine, worker: &Worker) {
 
 /// Only the exact sum may refuse a write.
 fn verdict_without_victim(limit: usize) -> Room {
-    if ochre_base::memory::counted() <= limit { Room::Enough } else { Room::Full }
+    if memory::counted() <= limit { Room::Enough } else { Room::Full }
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited

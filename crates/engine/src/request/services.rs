@@ -212,7 +212,7 @@ fn work(engine: &'static Engine) {
 fn evict_for_build(engine: &'static Engine, worker: &mut Worker) {
     let had_failed = engine.services.has_eviction_failed.load(Relaxed);
 
-    let has_failed = match make_room_between_commands(engine, worker) {
+    let has_failed = match make_room_between_commands(engine, worker, 0) {
         Ok(Room::Enough | Room::Evicting) => false,
         Ok(Room::Suspended | Room::Full) => true,
         // Keys are in use or about to shrink, so it is unknown whether there will be room.

@@ -318,7 +318,7 @@ impl Connection {
             // The other connections of this iteration need the room too. If keys are in use, the next
             // attempt evicts them.
             self.memory();
-            let _ = make_room_between_commands(resources.engine, resources.worker);
+            let _ = make_room_between_commands(resources.engine, resources.worker, bytes);
             return;
         }
 

@@ -211,7 +211,7 @@ impl Maintenance {
             self.more |= ochre_engine::maintenance::own_keys::expire(engine, worker, out_of_time);
         }
 
-        if over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting) {
+        if over_maxmemory(worker) && make_room(engine, worker, 0) == Ok(Room::Evicting) {
             self.more = true;
         }
         if self.owner == 0 {

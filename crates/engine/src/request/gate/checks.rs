@@ -245,8 +245,11 @@ pub(super) fn behind_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
 /// allocate.
 pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // No key is evicted from a data set that is still loading.
-    let room =
-        if cx.engine.loading.is_on() { Ok(Room::Enough) } else { make_room(cx.engine, cx.worker) };
+    let room = if cx.engine.loading.is_on() {
+        Ok(Room::Enough)
+    } else {
+        make_room(cx.engine, cx.worker, request.args.iter().map(|arg| arg.len()).sum())
+    };
     cx.worker.is_out_of_memory = room == Ok(Room::Full);
     match room {
         Ok(Room::Enough | Room::Evicting | Room::Suspended) => Ok(()),

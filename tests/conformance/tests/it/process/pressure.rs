@@ -262,3 +262,20 @@ fn a_long_backlog_of_reads_evicts_nothing_and_can_block() {
     assert!((0..2000).all(|_| reader.reply() == Value::Integer(0)));
     assert!(client.integer("DBSIZE") >= keys - 10);
 }
+
+#[test]
+fn large_values_do_not_outrun_the_eviction_of_small_ones() {
+    let policy = ["--maxmemory-policy", "allkeys-random", "--maxmemory-eviction-tenacity", "0"];
+    let server = Server::ochre(&[&policy[..], &["--enable-debug-command", "yes"]].concat());
+    let client = &mut server.client();
+    client.line("DEBUG POPULATE 20000 key 1000");
+    let used = |client: &mut Client| client.info("memory", "used_memory").parse::<u64>().unwrap();
+    let limit = used(client);
+    client.line(&format!("CONFIG SET maxmemory {limit}"));
+
+    for n in 0..10 {
+        client.send_raw(&encoded_set(&n.to_string(), MB));
+        client.reply();
+        assert!(used(client) < limit + 3 * MB, "after {n} values");
+    }
+}
