@@ -100,7 +100,7 @@ pub(super) fn receive(
         DisklessLoad::Swap | DisklessLoad::Always => true,
     };
 
-    let size = total.map_or("streamed".to_owned(), |bytes| format!("{bytes} bytes"));
+    let size = total.map_or("streamed RDB".to_owned(), |bytes| format!("{bytes} bytes"));
     let to = if is_direct { "parser" } else { "disk" };
     log::notice(&format!("MASTER <-> REPLICA sync: receiving {size} from master to {to}"));
 

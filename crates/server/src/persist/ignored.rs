@@ -35,7 +35,7 @@ pub(super) fn report(engine: &Engine, dir: &Path, manifest: &Manifest) {
         Ok(true) => {
             log::warning(&format!(
                 "WARNING: {fact}. The file has other data than the AOF, and the next save overwrites \
-                 it. To load it instead, run SHUTDOWN NOSAVE, move {} away, and start again.",
+                 it, even that of a normal stop. To load it instead, run SHUTDOWN NOSAVE, move {} away, and start again.",
                 settings.shown(dir)
             ));
             engine.saves.change(|state| state.has_ignored_snapshot = true);
