@@ -526,8 +526,10 @@ export const zh = {
   'A client was cut off {0} ago': '{0} 前有客户端被断开',
   'It had too much unsent output, and has lost replies or messages. The log names it.':
     '它未发送的输出过多，已丢失回复或消息。日志中记录了该客户端。',
-  'Its input exceeded client-query-buffer-limit.': '它的输入超过了 client-query-buffer-limit。',
-  'All clients together exceeded maxmemory-clients.': '所有客户端合计超过了 maxmemory-clients。',
+  'Its input exceeded client-query-buffer-limit, or the memory that was left.':
+    '它的输入超过了 client-query-buffer-limit 或剩余的内存。',
+  'All clients together exceeded maxmemory-clients, or the memory that was left.':
+    '所有客户端合计超过了 maxmemory-clients 或剩余的内存。',
   'p99 latency rose to {0}': 'p99 延迟升到 {0}',
   '{0} ago. It is usually below {1}.': '{0} 前。平时低于 {1}。',
   '{0} took {1}': '{0} 耗时 {1}',

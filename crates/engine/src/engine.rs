@@ -562,7 +562,7 @@ impl Engine {
         let has_other_wait = self.pauses.holds_writes()
             || self.migrations.hold_any()
             || self.group.is_on()
-            || crate::maintenance::compression::will_free_memory(self)
+            || self.compressor.will_free_memory(&self.shards.compression, self.host.ticks_ns())
             || self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
         if left_ms == 0 && has_other_wait { MOST as u64 } else { left_ms as u64 }
     }

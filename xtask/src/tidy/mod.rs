@@ -228,7 +228,9 @@ fn file(name: &str, text: &str) -> Vec<String> {
             complaints.push(format!("{name}: no step runs a test with #[ignore{reason}"));
         }
     }
-    let must_be_portable = name.starts_with("crates/") && !name.ends_with("/platform/linux.rs");
+    let is_for_linux =
+        name.ends_with("/platform/linux.rs") || name.ends_with("/platform/cgroup.rs");
+    let must_be_portable = name.starts_with("crates/") && !is_for_linux;
     if must_be_portable && !is_test && (code.contains("\"/proc/") || code.contains("\"/sys/")) {
         complaints.push(format!("{name}: only `os/platform/linux` may name the files of Linux"));
     }

@@ -3,7 +3,7 @@
 //! The thread never waits for a lock, and gives up when a load or a shutdown begins.
 //!
 //! Strings take their full size until the first round has ended. So during that round, a server above
-//! `maxmemory` lets its writers wait, and neither evicts nor refuses ([`will_free_memory`]).
+//! `maxmemory` lets its writers wait, and neither evicts nor refuses.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
@@ -75,19 +75,6 @@ pub fn start_round(engine: &'static Engine) {
     }
 }
 
-/// Whether the first round runs, or is about to.
-pub(crate) fn will_free_memory(engine: &Engine) -> bool {
-    let compression = &engine.shards.compression;
-    let compressor = &engine.compressor;
-    if !compression.is_on() || compressor.was_in_vain.load(SeqCst) {
-        return false;
-    }
-
-    // The round is no longer due once it has begun, so its deadline is read last.
-    (!compression.has_dictionary() && compression.is_round_due())
-        || engine.host.ticks_ns() < compressor.is_awaited_until_ns.load(SeqCst)
-}
-
 /// Records the end of a first round, and lets the writers try again.
 fn end_first_round(engine: &Engine) {
     let is_well_filled =
@@ -95,7 +82,7 @@ fn end_first_round(engine: &Engine) {
     let was_in_vain = is_well_filled && !engine.shards.compression.has_dictionary();
 
     engine.compressor.was_in_vain.store(was_in_vain, SeqCst);
-    engine.compressor.is_awaited_until_ns.store(0, SeqCst);
+    engine.compressor.awaited_until_ns.store(0, SeqCst);
     engine.send_to_all(|| Message::Wake);
 }
 
@@ -133,7 +120,7 @@ fn start(
     }
 
     if is_first_round {
-        engine.compressor.is_awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
+        engine.compressor.awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
     }
     let run = move || {
         work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns);

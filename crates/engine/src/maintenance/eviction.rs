@@ -58,7 +58,8 @@ pub fn make_room(
         return Ok(Room::Suspended);
     }
 
-    if compression::will_free_memory(engine) {
+    let start = engine.host.ticks_ns();
+    if engine.compressor.will_free_memory(&engine.shards.compression, start) {
         compression::start_round(engine);
         return Ok(Room::Compressing);
     }
@@ -69,7 +70,6 @@ pub fn make_room(
     }
 
     let order = order_of(worker);
-    let start = engine.host.ticks_ns();
     let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
     let most = (new_bytes >= LARGE_COMMAND).then(|| memory::counted().saturating_sub(new_bytes));
     let mut evicted = 0u64;

@@ -1,7 +1,8 @@
 //! The state of the thread `compressor`, which trains dictionaries and estimates their savings.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
+use ochre_keyspace::compression::Compression;
 use ochre_os::sync::Mutex;
 
 /// The schedule of the thread, and its last estimate.
@@ -10,10 +11,23 @@ pub(crate) struct Compressor {
     /// The monotonic time from which the thread may start again, in nanoseconds; the maximum while it runs.
     pub(crate) rests_until_ns: AtomicU64,
     /// The monotonic time until which writers wait for the first round, in nanoseconds; 0 if none runs.
-    pub(crate) is_awaited_until_ns: AtomicU64,
+    pub(crate) awaited_until_ns: AtomicU64,
     /// The last such round has found no dictionary in a well-filled server, so writers wait for no other.
     pub(crate) was_in_vain: AtomicBool,
     pub(crate) estimate: Mutex<Option<Estimate>>,
+}
+
+impl Compressor {
+    /// Whether writers wait for a first round, which runs or is about to. `now_ns` is monotonic time.
+    pub(crate) fn will_free_memory(&self, compression: &Compression, now_ns: u64) -> bool {
+        if !compression.is_on() || self.was_in_vain.load(SeqCst) {
+            return false;
+        }
+
+        // The round is no longer due once it has begun, so its deadline is read last.
+        (!compression.has_dictionary() && compression.is_round_due())
+            || now_ns < self.awaited_until_ns.load(SeqCst)
+    }
 }
 
 /// An estimate of what compression would save.

@@ -784,8 +784,12 @@ fn cut_off(evidence: &Evidence<'_>) -> Option<Advice> {
         "output" => phrase!(
             "It had too much unsent output, and has lost replies or messages. The log names it."
         ),
-        "input" => phrase!("Its input exceeded client-query-buffer-limit, or the memory that was left."),
-        _ => phrase!("All clients together exceeded maxmemory-clients, or the memory that was left."),
+        "input" => {
+            phrase!("Its input exceeded client-query-buffer-limit, or the memory that was left.")
+        }
+        _ => {
+            phrase!("All clients together exceeded maxmemory-clients, or the memory that was left.")
+        }
     };
     let title = phrase!("A client was cut off {0} ago", duration(ago_s.max(1.0)));
     Some(Advice::new(Look, title, detail, "nodes".into()))

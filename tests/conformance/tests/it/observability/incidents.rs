@@ -1,7 +1,7 @@
 //! The doctor knows the incidents that refuse no command.
 
 use std::fs::File;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::sleep;
@@ -148,6 +148,7 @@ fn an_own_snapshot_is_a_finding_only_if_it_is_old_and_was_copied_back() {
 
     // A copy has a new date. The margin covers the file system's coarse clock.
     let snapshot = File::options().write(true).open(dir.join("dump.rdb")).unwrap();
-    snapshot.set_modified(SystemTime::now() + Duration::from_secs(2)).unwrap();
+    let now = File::create(dir.join("now")).unwrap().metadata().unwrap().modified().unwrap();
+    snapshot.set_modified(now + Duration::from_secs(2)).unwrap();
     assert!(warns_of_snapshot(&dir));
 }
