@@ -27,6 +27,8 @@ fn promotion_needs_no_snapshot() {
     let mut b = heir.client();
     let mut c = sibling.client();
     let mut d = redis.client();
+    // So would a key that the old primary expires then.
+    a.line("DEBUG SET-ACTIVE-EXPIRE 0");
     write(&mut a, seed, 300);
     for replica in [&mut b, &mut c, &mut d] {
         follow(replica, &old);
