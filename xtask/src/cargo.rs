@@ -129,7 +129,7 @@ pub(crate) fn forget_packaged_crates() -> Result<()> {
 pub(crate) fn count_tests(tests: &mut Command, tally: &mut Tally) -> Result<()> {
     let skip_log = std::env::temp_dir().join(format!("ochre-skips-{}", std::process::id()));
     std::fs::write(&skip_log, "")?;
-    // Tests try all their cases if a tier is set.
+    // Tests try more of their cases if a tier is set.
     if !tests.get_envs().any(|(name, _)| name == "OCHRE_TIER") {
         tests.env("OCHRE_TIER", "first");
     }

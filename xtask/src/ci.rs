@@ -341,7 +341,7 @@ fn lint(selection: &str) -> Result<()> {
     cargo::run(&format!("clippy {selection} --all-targets --quiet -- -D warnings"))
 }
 
-/// The README's command. Here it tries all cases, goes on after a failure, and prints each test's time.
+/// The README's command. Here it tries more cases, goes on after a failure, and prints each test's time.
 fn cargo_test(tally: &mut Tally) -> Result<()> {
     count_tests(cargo::command("test --no-fail-fast").args(cargo::TIMED), tally)
 }
