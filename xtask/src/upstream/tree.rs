@@ -187,7 +187,7 @@ impl Drop for Tree<'_> {
     }
 }
 
-/// Removes races from the copied tests.
+/// Removes races, and one assumption about defaults, from the copied tests.
 fn remove_races(tests: &Path) -> Result<()> {
     // `util.tcl` defines `pause_process`, which must not call itself.
     let replace = |files: &str, pattern: &str, replacement: &str| {
@@ -211,6 +211,11 @@ fn remove_races(tests: &Path) -> Result<()> {
     // The LPUSH after this comment can overtake another client's EXEC, unless that has replied.
     let wait = "fileevent [$watching_client channel] readable {set ::replied 1}; vwait ::replied";
     replace("list.tcl", "# Blocked BLPOPLPUSH .*", wait)?;
+
+    // These tests measure the stream that a primary holds during a slow transfer. By default, an Ochre
+    // replica would take it meanwhile.
+    let start = "start_server {overrides {repl-rdb-channel no}}";
+    replace("replication-buffer.tcl", r"start_server \{\}", start)?;
 
     // The limit leaves no byte to spare. But the control client's query buffer grows if its command
     // arrives together with the input of another client.
