@@ -1,6 +1,6 @@
 //! Counts the replies and the errors in a stream of RESP2 or RESP3, and keeps none of their data.
 //!
-//! It skips the bytes of a string, so its cost depends only on the number of elements.
+//! The counter skips the bytes of a string, so its cost depends only on the number of elements.
 
 use std::collections::BTreeMap;
 

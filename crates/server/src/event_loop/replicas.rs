@@ -37,7 +37,7 @@ const CATCH_UP: u64 = 4 << 20;
 /// The bytes that are read from clients, or logged, between two feeds within an iteration.
 const FEED_EVERY: u64 = 512 << 10;
 /// The multiple of `repl-timeout` for which a replica that shows signs of life may stall a transfer.
-/// It is limited, because no other snapshot can begin meanwhile.
+/// The wait is limited, because no other snapshot can begin meanwhile.
 const BUSY_TIMEOUTS: i64 = 5;
 /// Maximum log bytes that a busy event loop batches before sending to replicas.
 const GATHERED: u64 = 64 << 10;
