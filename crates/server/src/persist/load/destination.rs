@@ -1,6 +1,6 @@
 //! The shards that a load fills, and the compression of their strings while it runs.
 
-use ochre_base::pool;
+use ochre_base::{memory, pool};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::lock::ShardId;
@@ -32,10 +32,18 @@ impl Destination<'_> {
     /// Trains a dictionary if that is due. Each loading thread calls it after a batch, and waits: the
     /// data may fit only when it is compressed. `offset` is the position in the input.
     pub(crate) fn keep_compressed(&self, offset: u64) {
-        if self.engine.shards.compression.is_on() {
-            pool::note_allocation(CHURN_BYTES);
+        let compression = &self.engine.shards.compression;
+        if !compression.is_on() {
+            return;
         }
-        self.engine.shards.compression.run_round(self, GAIN_MIN, offset);
+        pool::note_allocation(CHURN_BYTES);
+
+        // The primary's stream piles up while a replica loads. So a replica leaves better dictionaries to
+        // the background thread, until its data has taken half of the memory.
+        let is_in_a_hurry = self.engine.primary_link.is_on() && compression.has_dictionary();
+        if !is_in_a_hurry || pool::spare(0) < memory::counted() {
+            compression.run_round(self, GAIN_MIN, offset);
+        }
     }
 }
 
