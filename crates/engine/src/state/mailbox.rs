@@ -11,18 +11,23 @@
 //! and moves the mail and the connection. So no mail is lost or overtaken.
 //!
 //! A mailbox's lock is the last one taken. Two are taken in the order of their loops.
-//! A mailbox's length is bounded by its producers: one message for
-//! each waiting client, and pushes until the next iteration, which applies the output limits.
+//!
+//! **Memory.** A mailbox has one message for each waiting client, and pushes until its loop's next
+//! iteration, which applies the output limits. That loop may get no CPU time for a while, so no loop reads
+//! further commands while the pushes would not fit into the memory pool ([`is_backed_up`]).
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::{Mutex, MutexGuard};
 use std::any::Any;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError};
 #[cfg(not(feature = "shuttle"))]
 use std::sync::{Mutex, MutexGuard};
 
+use ochre_base::pool;
 use ochre_base::recipient::Recipient;
 use ochre_os::channel::Sender;
+use ochre_os::process::Local;
 use ochre_resp::Output;
 use smallvec::{SmallVec, smallvec};
 
@@ -124,6 +129,53 @@ impl Push {
             None => self,
         }
     }
+
+    /// About the bytes that the push adds to a client's output.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Message(bytes) | Self::Monitor(bytes) => bytes.len(),
+            Self::Invalidate(names, _) => {
+                names.iter().flat_map(|it| it.names()).map(<[u8]>::len).sum()
+            }
+            Self::Held(push, _) => push.bytes(),
+        }
+    }
+}
+
+/// The output that the pushes in all mailboxes will become, in bytes. Small amounts are left out, so that
+/// it is usually 0.
+static UNDELIVERED: Local<AtomicUsize> = Local::new(AtomicUsize::new(0));
+
+/// Whether pushes wait in mailboxes, and the memory pool has no room for their output.
+#[inline]
+pub fn is_backed_up() -> bool {
+    let bytes = UNDELIVERED.get().load(Relaxed);
+    bytes > 0 && pool::spare(0) < bytes
+}
+
+/// One mailbox's share of [`UNDELIVERED`].
+#[derive(Default)]
+struct Undelivered {
+    bytes: usize,
+    published: usize,
+}
+
+impl Undelivered {
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes - self.published > pool::step() {
+            UNDELIVERED.get().fetch_add(self.bytes - self.published, Relaxed);
+            self.published = self.bytes;
+        }
+    }
+}
+
+impl Drop for Undelivered {
+    fn drop(&mut self) {
+        if self.published > 0 {
+            UNDELIVERED.get().fetch_sub(self.published, Relaxed);
+        }
+    }
 }
 
 /// Pushes in order, each with the ascending IDs of its clients.
@@ -185,6 +237,7 @@ struct Queue {
     migrants: Vec<Migrant>,
     messages: Vec<Message>,
     pushes: Pushes,
+    undelivered: Undelivered,
     /// Older pushes for clients whose connections are currently on other threads.
     kept: Vec<(u64, Push)>,
     /// The loop waits for events, or is about to, and has not been woken.
@@ -249,6 +302,7 @@ impl Mailbox {
         queue.asleep = false;
         std::mem::swap(&mut queue.messages, messages);
         std::mem::swap(&mut queue.pushes, pushes);
+        queue.undelivered = Undelivered::default();
         for &client in away {
             queue.kept.extend(take_out(pushes, client).map(|push| (client, push)));
         }
@@ -308,6 +362,7 @@ impl<'m> Pusher<'m> {
             rest.retain(|client| client.event_loop() != index);
             debug_assert!(ids.is_sorted(), "`take_out` searches the IDs");
 
+            queue.undelivered.add(push.bytes() * ids.len());
             queue.pushes.push((ids, push.clone()));
             if std::mem::take(&mut queue.asleep) {
                 self.asleep.push(index);

@@ -10,7 +10,8 @@
 //!   before they read.
 //! - **Input.** Eviction makes room for a large command as it arrives ([`Incoming`]). If the pool
 //!   has no room for its buffer, the connection is *starved*: it is not read until there is room, and is
-//!   closed after [`STARVED_MAX_MS`].
+//!   closed after [`STARVED_MAX_MS`]. It also waits, without a limit, while another loop has yet to deliver
+//!   more pushes than the pool has room for.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use ochre_engine::maintenance::eviction::make_room_between_commands;
 use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{FeedSource, Session, Wait};
 use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::state::mailbox;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::shard::Peer;
 use ochre_net::input::{Got, Input};
@@ -65,6 +67,8 @@ pub(crate) struct Connection {
     pub(crate) has_backlog: bool,
     /// Set while the pool has no room for the next read.
     starvation: Option<Starvation>,
+    /// The last turn was left out, because the pool has no room for the pushes in the mailboxes.
+    awaits_delivery: bool,
     /// Result of a read-ahead. The bytes are in `input`.
     ahead: Option<io::Result<Got>>,
     /// The last read looked like a single small command.
@@ -138,6 +142,7 @@ impl Connection {
             parser: Parser::new(),
             has_backlog: false,
             starvation: None,
+            awaits_delivery: false,
             ahead: None,
             sends_small: false,
             dirty: false,
@@ -203,7 +208,12 @@ impl Connection {
         resources: &mut ThreadResources<'_>,
         scratch: &mut [u8],
     ) -> io::Result<Next> {
-        self.unread = false;
+        self.awaits_delivery = mailbox::is_backed_up() && !self.session.is_waiting();
+        self.unread = self.awaits_delivery;
+        if self.awaits_delivery {
+            return Ok(Next::Stay);
+        }
+
         if self.has_backlog && !self.must_wait_for_reader(resources.shared) {
             self.run_pending(resources);
             self.unread = true;
@@ -288,9 +298,9 @@ impl Connection {
         !self.output.is_empty() && shared.is_short_of_memory.load(Ordering::Relaxed)
     }
 
-    /// Whether the connection waits for the memory of its input. No event ends that wait.
+    /// Whether the connection waits for memory before it reads. No event ends that wait.
     pub(crate) fn is_starved(&self) -> bool {
-        self.starvation.is_some()
+        self.starvation.is_some() || self.awaits_delivery
     }
 
     /// Returns whether the pool has room for the next read. Otherwise the connection is starved, or closing.

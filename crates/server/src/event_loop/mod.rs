@@ -452,6 +452,11 @@ impl EventLoop {
             for client in clients {
                 let Some(index) = self.io.connections.index_of(client) else { continue };
                 let Some(connection) = self.io.connections.here(index) else { continue };
+                // Another loop may have evicted the client. Its `Kill` is handled after the pushes.
+                if connection.session.info.is_killed.load(Ordering::Relaxed) {
+                    continue;
+                }
+
                 let working = Working::begin();
                 let output = connection.output.buffer();
                 inbox::write(self.engine, &mut connection.session, &push, output);

@@ -29,8 +29,12 @@ fn container(bytes: u64, options: &[&str]) -> Server {
 /// A full cache of 48 MB in its container. It never evicts the list `q`, which has 1 MB.
 /// A new thread or connection may cost it a few of its keys, which have 100 kB each.
 fn full_cache() -> (Server, Client) {
-    let server =
-        container(CONTAINER, &["--maxmemory", "48mb", "--maxmemory-policy", "volatile-lru"]);
+    full_cache_with(&[])
+}
+
+fn full_cache_with(options: &[&str]) -> (Server, Client) {
+    let cache = ["--maxmemory", "48mb", "--maxmemory-policy", "volatile-lru"];
+    let server = container(CONTAINER, &[&cache, options].concat());
     let mut client = server.client();
     fill_list(&mut client);
 
@@ -193,7 +197,8 @@ fn a_value_waits_for_eviction_and_one_that_can_never_fit_evicts_little() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn subscribers_that_do_not_read_are_closed_before_the_kernel_would_kill() {
-    let (server, mut client) = full_cache();
+    // The subscribers are on both loops, so the publisher may be ahead of one of them.
+    let (server, mut client) = full_cache_with(&["--io-threads", "2"]);
     let mut subscribers = [(); 10].map(|()| server.client());
     for subscriber in &mut subscribers {
         subscriber.line("SUBSCRIBE news");
@@ -204,7 +209,7 @@ fn subscribers_that_do_not_read_are_closed_before_the_kernel_would_kill() {
     for _ in 0..400 {
         assert!(client.cmd(&["PUBLISH", "news", &message]).error().is_none());
     }
-    assert!(stat(&mut client, "evicted_clients") > 0);
+    wait_until("some are evicted", || stat(&mut client, "evicted_clients") > 0);
     assert_peak_below(&server, CONTAINER + 2 * MB);
 }
 
