@@ -98,16 +98,21 @@ pub(crate) fn await_link(replica: &mut Client) {
     wait_until("the link is up", || is_linked(replica));
 }
 
-/// Waits until all replicas reach the primary's current offset, and compares the data.
-pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
+/// Waits until a replica reaches the primary's current offset.
+pub(crate) fn catch_up(primary: &mut Client, replica: &mut Client) {
     let offset = |client: &mut Client| -> i64 {
         client.info("replication", "master_repl_offset").parse().unwrap_or(-1)
     };
+    wait_until("the replica has caught up", || {
+        let theirs = offset(primary);
+        is_linked(replica) && offset(replica) >= theirs
+    });
+}
+
+/// Waits until all replicas have caught up, and compares the data.
+pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
     for replica in replicas {
-        wait_until("the replica has caught up", || {
-            let theirs = offset(primary);
-            is_linked(replica) && offset(replica) >= theirs
-        });
+        catch_up(primary, replica);
         // The primary deletes expired keys asynchronously.
         wait_until("the data is the same", || {
             let ours = replica.cmd(&["DEBUG", "DIGEST"]);

@@ -8,7 +8,7 @@ use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value, tier};
 
 use crate::replication::replica::{
-    WRITES, await_link, debug, follow, ochre, refusal, same, stat, write,
+    WRITES, await_link, catch_up, debug, follow, ochre, refusal, same, stat, write,
 };
 use crate::support::{await_blocked, debug_server, reply_text, text_of};
 use crate::{PrintSeed, seed};
@@ -27,14 +27,20 @@ fn promotion_needs_no_snapshot() {
     let mut b = heir.client();
     let mut c = sibling.client();
     let mut d = redis.client();
-    // So would a key that the old primary expires then.
-    a.line("DEBUG SET-ACTIVE-EXPIRE 0");
     write(&mut a, seed, 300);
     for replica in [&mut b, &mut c, &mut d] {
         follow(replica, &old);
     }
     write(&mut a, seed ^ 1, 300);
     same(&mut a, &mut [&mut b, &mut c, &mut d]);
+
+    // A key that the old primary expires after the promotion would make the histories differ too.
+    // Expiry must run until here, because the digest of Redis includes keys that are past their TTL.
+    a.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    for replica in [&mut b, &mut c, &mut d] {
+        catch_up(&mut a, replica);
+    }
+
     let before = b.info("replication", "master_replid");
     // The client that asked may write at once.
     b.send(&["REPLICAOF", "NO", "ONE"]);
