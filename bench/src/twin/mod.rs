@@ -1,7 +1,7 @@
 //! Finds the jobs that Ochre survives worse than Redis 8.8 does, at the limit of a container.
 //!
 //! A seed chooses a [`job`] from independent dimensions, so no job is written for a known fault. The
-//! job [`run`]s on Redis and then on Ochre, with each server in a real control group, and the
+//! job runs ([`mod@run`]) on Redis and then on Ochre, with each server in a real control group, and the
 //! [`verdict`] compares the two. `--from` and `--count` select the seeds. The run needs root.
 //!
 //! A seed fixes the requests, but not the schedule. So if Ochre fails, Redis runs the job again, and
