@@ -2,7 +2,8 @@
 //!
 //! An event loop checks for work `hz` times a second. Expiry runs in steps of [`STEP_NS`] and uses
 //! a bounded share of the loop's time. Sockets are polled between steps, so a client waits for at
-//! most one step. Loop 0 also runs the steps of [`crate::event_loop::defrag`], which has its own share of time.
+//! most one step. After a long iteration the step is longer, because otherwise expiry would not get its
+//! share, and dead keys would fill the memory. Loop 0 also runs the steps of [`crate::event_loop::defrag`], which has its own share of time.
 //!
 //! Each tick starts a round of expiry for keys and one for hash fields. A round that has ended waits
 //! for the next tick, so an idle loop goes to sleep however many steps its rounds take.
@@ -27,6 +28,8 @@ use crate::process::usage::resident;
 const SLICE_NS: u64 = 500_000;
 /// Duration of one maintenance step, in nanoseconds.
 const STEP_NS: u64 = 50_000;
+/// Duration of the step after a very long iteration, in nanoseconds.
+const STEP_MAX_NS: u64 = 10_000_000;
 /// Maintenance uses at most 1/`SHARE` of the event loop's time.
 const SHARE: u64 = 4;
 
@@ -40,6 +43,8 @@ pub(crate) struct Maintenance {
     tick_ns: u64,
     /// Remaining time budget, in nanoseconds.
     credit_ns: u64,
+    /// Duration of the loop's last iteration, in nanoseconds.
+    pub(super) iteration_ns: u64,
     /// The last step has left work.
     more: bool,
     /// Whether the rounds of expiry for keys and for hash fields are unfinished.
@@ -69,6 +74,7 @@ impl Maintenance {
             last_ns: 0,
             tick_ns: 0,
             credit_ns: 0,
+            iteration_ns: 0,
             more: false,
             has_keys_left: false,
             has_fields_left: false,
@@ -198,8 +204,9 @@ impl Maintenance {
             || engine.failover.is_on()
             || paused
             || worker.runtime.settings.import_mode;
+        let step_ns = (self.iteration_ns / SHARE).clamp(STEP_NS, STEP_MAX_NS);
         if engine.debug.active_expire.load(Ordering::Relaxed) && !rests {
-            self.expire(engine, worker, clock, now_ns, STEP_NS);
+            self.expire(engine, worker, clock, now_ns, step_ns);
         }
         self.is_behind = self.more && (self.is_behind || (is_tick && was_expiring));
 
@@ -207,7 +214,7 @@ impl Maintenance {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
         if engine.debug.active_expire.load(Ordering::Relaxed) && !paused {
-            let out_of_time = || clock.ticks_ns() - now_ns >= STEP_NS;
+            let out_of_time = || clock.ticks_ns() - now_ns >= step_ns;
             self.more |= ochre_engine::maintenance::own_keys::expire(engine, worker, out_of_time);
         }
 

@@ -41,6 +41,9 @@ impl EventLoop {
         self.balance(began_ns, now_ns);
         self.watch_memory();
         self.count_traffic();
+        if let Some(maintenance) = &mut self.io.maintenance {
+            maintenance.iteration_ns = now_ns - began_ns;
+        }
 
         let elapsed_us = (now_ns - began_ns) / 1000;
         let mut stats = self.engine.stats(self.worker.index);
