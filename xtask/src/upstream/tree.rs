@@ -208,6 +208,9 @@ fn remove_races(tests: &Path) -> Result<()> {
     let wait = r"wait_for_sync [srv -\1 client] 1000 50; &";
     replace("replica-migration.tcl", "R ([0-9]) readonly", wait)?;
 
+    // Two empty servers have equal offsets before the replica has loaded, and REPLICAOF follows.
+    replace("wait.tcl", r"wait_for_ofs_sync \$master2 \$replica2", "wait_for_sync $replica2; &")?;
+
     // The LPUSH after this comment can overtake another client's EXEC, unless that has replied.
     let wait = "fileevent [$watching_client channel] readable {set ::replied 1}; vwait ::replied";
     replace("list.tcl", "# Blocked BLPOPLPUSH .*", wait)?;
