@@ -7,7 +7,7 @@
 use std::process::Command;
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, Value, tier};
 
 use crate::replication::replica::stat;
 use crate::support::anonymous_peak;
@@ -28,11 +28,17 @@ fn container(bytes: u64, options: &[&str]) -> Server {
 
 /// A full cache of 48 MB in its container. It never evicts the list `q`, which has 1 MB.
 /// A new thread or connection may cost it a few of its keys, which have 100 kB each.
-fn full_cache() -> (Server, Client) {
+///
+/// Returns `None` in the portable build, which counts the program's own pages as taken.
+fn full_cache() -> Option<(Server, Client)> {
     full_cache_with(&[])
 }
 
-fn full_cache_with(options: &[&str]) -> (Server, Client) {
+fn full_cache_with(options: &[&str]) -> Option<(Server, Client)> {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return None;
+    }
+
     let cache = ["--maxmemory", "48mb", "--maxmemory-policy", "volatile-lru"];
     let server = container(CONTAINER, &[&cache, options].concat());
     let mut client = server.client();
@@ -43,7 +49,7 @@ fn full_cache_with(options: &[&str]) -> (Server, Client) {
         assert!(client.cmd(&["SET", &format!("k{n}"), &value, "EX", "9999"]).error().is_none());
     }
     assert!(stat(&mut client, "evicted_keys") > 0);
-    (server, client)
+    Some((server, client))
 }
 
 /// Stores the list `q`, with 100 items of 10 kB.
@@ -68,7 +74,7 @@ fn assert_peak_below(server: &Server, bytes: u64) {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_full_cache_has_room_for_a_transaction_and_a_script() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
 
     client.send_raw(b"MULTI\r\nINCR n\r\nLRANGE q 0 99\r\nLTRIM q 100 -1\r\nEXEC\r\n");
     let replies = [(); 5].map(|()| client.reply());
@@ -108,7 +114,7 @@ fn one_pipeline_cannot_pass_maxmemory_clients() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn late_readers_of_a_full_cache_get_all_replies_and_evict_nothing() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
     let keys = client.integer("DBSIZE");
 
     let mut readers = [(); 4].map(|()| server.client());
@@ -133,7 +139,7 @@ fn late_readers_of_a_full_cache_get_all_replies_and_evict_nothing() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_held_back_pipeline_is_still_read_and_runs_after_its_client_has_gone() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
 
     let mut writer = server.client();
     writer.send_raw("LRANGE q 0 -1\r\n".repeat(60).as_bytes());
@@ -179,7 +185,7 @@ fn values_on_their_way_in_evict_keys() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_value_waits_for_eviction_and_one_that_can_never_fit_evicts_little() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
     client.send_raw(&encoded_set("large", 30 * MB));
     assert!(client.reply().error().is_none());
     assert_eq!(client.integer("DEL large"), 1);
@@ -198,7 +204,7 @@ fn a_value_waits_for_eviction_and_one_that_can_never_fit_evicts_little() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn subscribers_that_do_not_read_are_closed_before_the_kernel_would_kill() {
     // The subscribers are on both loops, so the publisher may be ahead of one of them.
-    let (server, mut client) = full_cache_with(&["--io-threads", "2"]);
+    let Some((server, mut client)) = full_cache_with(&["--io-threads", "2"]) else { return };
     let mut subscribers = [(); 10].map(|()| server.client());
     for subscriber in &mut subscribers {
         subscriber.line("SUBSCRIBE news");
@@ -233,7 +239,7 @@ fn one_message_to_many_subscribers_cannot_pass_maxmemory_clients() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn many_small_buffers_draw_on_the_pool_together() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
     let command = encoded_set("key", 300_000);
     let mut writers = [(); 140].map(|()| server.client());
 
@@ -254,7 +260,7 @@ fn many_small_buffers_draw_on_the_pool_together() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_long_backlog_of_reads_evicts_nothing_and_can_block() {
-    let (server, mut client) = full_cache();
+    let Some((server, mut client)) = full_cache() else { return };
     let keys = client.integer("DBSIZE");
 
     let mut reader = server.client();
