@@ -436,6 +436,8 @@ export const zh = {
     '只要脚本还没写过数据，就可以用 SCRIPT KILL 或 FUNCTION KILL 终止。',
   'All commands wait in a pause': '所有命令都被暂停了',
   'Writes wait in a pause': '写入被暂停了',
+  'Commands have waited for {0}, with the reason {1}': '有命令已经等了 {0}，原因是 {1}',
+  'Waiting clients: {0}. CLIENT LIST shows them with wait={1}, and the page on monitoring explains that reason.': '正在等待的客户端：{0} 个。它们在 CLIENT LIST 里带有 wait={1}，监控文档解释了这个原因。',
   'Replicas needed {0} full synchronizations in an hour': '一小时内发生了 {0} 次全量同步',
   'The log has the reasons. Check repl-backlog-size and client-output-buffer-limit replica. If writes outrun a replica, set repl-backpressure-size.':
     '原因见日志。请检查 repl-backlog-size 和 client-output-buffer-limit replica 是否太小。如果是从节点跟不上写入，请设置 repl-backpressure-size。',

@@ -38,7 +38,7 @@ use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
-use crate::state::replicas::{NO_LIMIT, Replicas};
+use crate::state::replicas::Replicas;
 use crate::state::sentinel::Sentinel;
 use crate::state::services::Services;
 use crate::state::shutdown::Shutdown;
@@ -157,7 +157,7 @@ pub struct Engine {
     runtime: Mutex<Arc<RuntimeConfig>>,
     runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
-    pub(crate) pauses: Pauses,
+    pub pauses: Pauses,
     /// ACL users and their permissions.
     pub acl: crate::state::acl::Acl,
     /// The cached scripts and function libraries.
@@ -551,20 +551,6 @@ impl Engine {
         self.saves.change(|state| state.delayed_fsyncs = 0);
         self.scripts.reset_stats();
         *self.over_maxmemory.lock() = Stopwatch::default();
-    }
-
-    /// Maximum sleep of an event loop with paused clients, in milliseconds.
-    pub fn pause_poll_ms(&self, now_ms: i64) -> u64 {
-        const MOST: i64 = 100;
-        let left_ms = (self.pauses.until_ms() - now_ms).clamp(0, MOST);
-
-        // Whoever ends one of these waits wakes the event loops.
-        let has_other_wait = self.pauses.holds_writes()
-            || self.migrations.hold_any()
-            || self.group.is_on()
-            || self.compressor.will_free_memory(&self.shards.compression, self.host.ticks_ns())
-            || self.replicas.write_limit.load(Ordering::SeqCst) != NO_LIMIT;
-        if left_ms == 0 && has_other_wait { MOST as u64 } else { left_ms as u64 }
     }
 
     /// The commands that are paused at `now_ms`, in steady milliseconds.

@@ -30,6 +30,7 @@ use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
 use crate::state::slot_stats::OpenCall;
 use crate::state::transfer::{SnapshotFile, SnapshotKind, StreamReader};
+use crate::state::wait::{self, Reason};
 
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
@@ -90,12 +91,21 @@ impl Queued {
 pub enum Wait {
     /// The client is in a blocking command. Only this wait ends when the client hangs up.
     Blocked(Blocked),
-    /// A pause holds the command back.
-    Paused,
-    /// The command waits in the admission queue.
-    Turn,
+    /// The command has not run, and stays in the input until it is tried again.
+    Postponed(&'static Reason),
     /// The client's output is held back until all commands older than this version have ended.
     Barrier(u64),
+}
+
+impl Wait {
+    /// The reason as CLIENT LIST shows it; `None` for a blocking command, which has the flag `b`.
+    pub fn reason(&self) -> Option<&'static Reason> {
+        match self {
+            Self::Blocked(_) => None,
+            Self::Postponed(reason) => Some(reason),
+            Self::Barrier(_) => Some(&wait::BARRIER),
+        }
+    }
 }
 
 /// A client that waits in a blocking command.
@@ -427,6 +437,12 @@ impl Session {
     #[inline]
     pub fn is_waiting(&self) -> bool {
         self.wait.is_some()
+    }
+
+    /// The reason why the client's next command is postponed, if it is.
+    #[inline]
+    pub fn postponed(&self) -> Option<&'static Reason> {
+        if let Some(Wait::Postponed(reason)) = self.wait { Some(reason) } else { None }
     }
 
     /// The blocking command that the client is in, if any.

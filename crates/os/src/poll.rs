@@ -13,12 +13,17 @@ use crate::simulation::{Queue, Resource, Simulation};
 
 /// Minimum duration of a simulated poll, so that time advances even in a loop that never waits.
 const SIMULATED_CALL: Duration = Duration::from_micros(50);
+/// So many simulated polls in a row without an event of a socket must take at least [`SPIN_TIME`].
+/// Timers of a millisecond are slower than that, and simulated work takes almost no time.
+const SPIN_POLLS: u32 = 2000;
+const SPIN_TIME: Duration = Duration::from_secs(1);
 
 /// Waits for the events of registered sockets.
 #[derive(Debug)]
 pub struct Poll {
     poll: Resource<mio::Poll>,
     registry: Registry,
+    spin: SpinCheck,
 }
 
 impl Poll {
@@ -27,11 +32,15 @@ impl Poll {
         if let Some(simulation) = Simulation::current() {
             let id = simulation.kernel().network.add_poller();
             let registry = Registry(Resource::Simulated(simulation, id));
-            return Ok(Self { poll: Resource::Simulated(simulation, id), registry });
+            return Ok(Self {
+                poll: Resource::Simulated(simulation, id),
+                registry,
+                spin: SpinCheck::default(),
+            });
         }
         let poll = mio::Poll::new()?;
         let registry = Registry(Resource::System(poll.registry().try_clone()?));
-        Ok(Self { poll: Resource::System(poll), registry })
+        Ok(Self { poll: Resource::System(poll), registry, spin: SpinCheck::default() })
     }
 
     /// The list of sockets.
@@ -56,13 +65,54 @@ impl Poll {
             Resource::Simulated(simulation, id) => {
                 let timeout = timeout.map(|timeout| timeout.max(SIMULATED_CALL));
                 simulation.preemption_point();
+                let mut has_progress = false;
                 simulation.wait_until(Queue::Poller(*id), timeout, || {
-                    simulation.kernel().network.take_events(*id, &mut events.list);
+                    has_progress = simulation.kernel().network.take_events(*id, &mut events.list);
                     events.list.first().map(drop)
                 });
+                self.spin.check(has_progress, simulation.now());
             }
         }
         Ok(())
+    }
+}
+
+/// Fails a simulated thread that polls again and again without progress. On a real machine it would
+/// use a whole CPU, and nothing else in a simulation would show that.
+#[derive(Debug, Default)]
+struct SpinCheck {
+    /// Number of polls since the last event of a socket, and the time of the first of them.
+    polls: u32,
+    since: Duration,
+}
+
+impl SpinCheck {
+    /// Counts a poll. A waker's event is no progress, because two threads can wake each other for ever.
+    fn check(&mut self, has_progress: bool, now: Duration) {
+        if self.polls == 0 {
+            self.since = now;
+        }
+        self.polls = if has_progress { 0 } else { (self.polls + 1) % SPIN_POLLS };
+
+        let time = now - self.since;
+        assert!(
+            has_progress || self.polls != 0 || time >= SPIN_TIME,
+            "a thread spins: {SPIN_POLLS} polls without progress in {time:?}"
+        );
+    }
+}
+
+#[cfg(test)]
+#[test]
+#[should_panic(expected = "a thread spins: 2000 polls without progress in 99.95ms")]
+fn only_quick_polls_without_progress_count_as_a_spin() {
+    let mut spin = SpinCheck::default();
+    let mut now = Duration::ZERO;
+    for (has_progress, micros) in [(true, 10), (false, 1000), (false, 50)] {
+        for _ in 0..SPIN_POLLS {
+            now += Duration::from_micros(micros);
+            spin.check(has_progress, now);
+        }
     }
 }
 

@@ -339,13 +339,16 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
         _ => format!(" watch={}", info.watching.load(Ordering::Relaxed)),
     };
 
+    // Only a waiting client has this field, because some libraries refuse a CLIENT INFO with an unknown one.
+    let wait = info.delay.lock().map_or(String::new(), |it| format!(" wait={}", it.reason.name));
+
     // Writing to a string cannot fail.
     let _ = writeln!(
         out,
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={}{capa} db={} sub={} \
          psub={} ssub={} multi={multi}{watch} qbuf={} qbuf-free={} argv-mem=0 multi-mem={} rbs=0 \
          rbp=0 obl={} oll=0 omem={} tot-mem={} events=r cmd={command} user={user} redir={} \
-         resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
+         resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}{wait}",
         info.id,
         info.addr,
         info.laddr,

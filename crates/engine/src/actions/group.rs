@@ -19,7 +19,7 @@ use crate::state::replicas::GroupLink;
 
 /// The event loops that a change of the leader term concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wake {
+pub(crate) enum Wake {
     Nobody,
     /// The loops that hold output, or whose writers wait for room in the log.
     Holders,
@@ -80,10 +80,13 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
     }
 }
 
-pub(super) fn wake_loops(engine: &Engine, wake: Wake) {
+pub(crate) fn wake_loops(engine: &Engine, wake: Wake) {
     for (mailbox, is_waiting) in engine.mailboxes.iter().zip(&engine.group.waiting_loops) {
-        if is_waiting.swap(false, SeqCst) || wake == Wake::All {
+        let has_asked = is_waiting.swap(false, SeqCst);
+        if wake == Wake::All {
             mailbox.send(Message::Wake);
+        } else if has_asked {
+            mailbox.send(Message::Replicated);
         }
     }
 }

@@ -40,6 +40,7 @@ use crate::request::gate::{self, Stop, declares_writes};
 use crate::session::Session;
 use crate::state::clients::FLAG_READONLY;
 use crate::state::registry::Row;
+use crate::state::wait;
 use crate::worker::Worker;
 
 const CROSS_SLOT: ReplyError =
@@ -271,7 +272,8 @@ fn decide(
 
     if keys.are_keys && view.is_mine(slot) && cx.worker.is_barred_from(slot) {
         // A running migration wakes the client when it ends.
-        return Err(if cx.engine.migrations.hold_any() { Stop::Pause } else { NOT_SETTLED.into() });
+        let is_moving = cx.engine.migrations.hold_any();
+        return Err(if is_moving { Stop::Wait(&wait::MIGRATION) } else { NOT_SETTLED.into() });
     }
 
     let may_read = keys.are_channels || (cx.session.info.has_flag(FLAG_READONLY) && !writes());

@@ -84,6 +84,16 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
 fn symptoms(server: &Observed, out: &mut Report) {
     let engine = server.engine;
     fields!(out, BUSY_SCRIPTS: engine.scripts.busy_scripts().len());
+
+    let delays = Vec::from_iter(engine.clients.all().iter().filter_map(|info| *info.delay.lock()));
+    if let Some(longest) = delays.iter().min_by_key(|delay| delay.since_ms) {
+        fields!(out,
+            LONGEST_WAIT_REASON: longest.reason.name,
+            LONGEST_WAIT_SECONDS: (server.now.steady_ms - longest.since_ms).max(0) / 1000,
+            LONGEST_WAIT_CLIENTS: delays.iter().filter(|it| it.reason == longest.reason).count(),
+        );
+    }
+
     let loops = 0..engine.mailboxes.len() as u16;
     if let Some((at_ms, code)) = loops.filter_map(|index| engine.stats(index).last_refusal).max() {
         let seconds = (server.now.steady_ms - at_ms).max(0) / 1000;

@@ -31,6 +31,7 @@ use crate::engine::Engine;
 use crate::request::detach::SLOW_NS;
 use crate::session::{Session, Wait};
 use crate::state::mailbox::Message;
+use crate::state::wait;
 use crate::worker::Worker;
 
 /// The data that a command asks for.
@@ -391,7 +392,7 @@ pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool
     if cx.session.ticket.is_none() {
         cx.session.waiting_since_ns = cx.engine.host.ticks_ns();
     }
-    cx.session.wait = Some(Wait::Turn);
+    cx.session.wait = Some(Wait::Postponed(&wait::ADMISSION));
     let waker = waker(cx.engine, cx.session);
     cx.worker.runner.wait(&mut cx.session.ticket, Request { need, obstacle, waker });
     false

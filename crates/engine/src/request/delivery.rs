@@ -8,13 +8,15 @@ use ochre_command::ReplyError;
 use ochre_config::Compat;
 use ochre_resp::Output;
 
-use crate::actions::{inbox, monitor, output_limit, pubsub, slowlog, tracking, transaction};
+use crate::actions::{group, inbox, monitor, output_limit, pubsub, slowlog, tracking, transaction};
 use crate::cluster::moves;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::{admit, blocking};
 use crate::session::{Session, Wait};
 use crate::state::clients::FLAG_CLOSING;
+use crate::state::mailbox::Message;
+use crate::state::wait::Reason;
 
 const NO_REPLICAS: ReplyError = ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
 
@@ -104,15 +106,15 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     true
 }
 
-/// Resumes a client that waited for locks or for the end of a pause. Its next command may have to
-/// wait again.
+/// Ends the wait of a postponed command, or tests a barrier again. The client may have to wait anew.
 pub fn resume(engine: &'static Engine, session: &mut Session) {
     match session.wait {
-        Some(Wait::Paused) => {
-            engine.blocked.fetch_sub(1, Ordering::Relaxed);
+        Some(Wait::Postponed(reason)) => {
+            if reason.is_pause() {
+                engine.blocked.fetch_sub(1, Ordering::Relaxed);
+            }
             session.wait = None;
         }
-        Some(Wait::Turn) => session.wait = None,
         Some(Wait::Barrier(version)) => admit::await_barrier(engine, session, version),
         Some(Wait::Blocked(_)) | None => {}
     }
@@ -125,11 +127,11 @@ pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
         step.abandon(engine);
     }
     blocking::release(engine, session);
-    if let Some(Wait::Paused) = session.wait.take() {
+    if session.wait.take().and_then(|wait| wait.reason()).is_some_and(Reason::is_pause) {
         engine.blocked.fetch_sub(1, Ordering::Relaxed);
     }
-    if engine.cluster.is_on() {
-        engine.cluster.move_gate.release(session.id());
+    if engine.cluster.is_on() && engine.cluster.move_gate.release(session.id()) {
+        engine.send_to_all(|| Message::Wake);
     }
     session.ticket = None;
     transaction::drop_watches(engine, session);
@@ -141,6 +143,8 @@ pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
     if session.replica.is_some() {
         engine.replicas.remove(session.id());
         engine.log.unpin(session.id());
+        // Writers may have waited for this replica.
+        group::wake_loops(engine, group::Wake::Holders);
     }
     monitor::stop(engine, session);
     engine.clients.remove(session.id());

@@ -19,6 +19,7 @@ use crate::request::{blocking, detach, replayed, services, watch};
 use crate::session::{ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
+use crate::state::wait::Reason;
 use crate::worker::{Caller, Worker};
 
 /// Number of immediate retries before a command joins the admission queue.
@@ -31,8 +32,7 @@ pub enum Step {
     Done,
     /// The command was refused, or queued for EXEC.
     NotRun,
-    /// The command waits for a pause to end or for its turn. It stays in the input buffer for a
-    /// retry.
+    /// The command is postponed. It stays in the input buffer for a retry.
     Wait,
 }
 
@@ -161,9 +161,11 @@ pub(crate) fn attempt_part(
 }
 
 /// Makes a client wait until its event loop tries the command again.
-pub(crate) fn pause(cx: &mut Context<'_>) -> Step {
-    cx.session.wait = Some(Wait::Paused);
-    cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+pub(crate) fn postpone(cx: &mut Context<'_>, reason: &'static Reason) -> Step {
+    cx.session.wait = Some(Wait::Postponed(reason));
+    if reason.is_pause() {
+        cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
     Step::Wait
 }
 
@@ -222,7 +224,7 @@ fn stop(
 ) -> Result<Step, Retry> {
     let start = cx.out.end();
     match (reason, row) {
-        (Stop::Pause, _) => return Ok(pause(cx)),
+        (Stop::Wait(reason), _) => return Ok(postpone(cx, reason)),
         (Stop::Retry(refusal), _) => return Err(Retry::new(refusal, Scope::Read(&[]))),
         // With this need, further scripts yield to the command.
         (Stop::Behind(script), _) => return Err(Retry::new(script.into(), Scope::Exclusive)),

@@ -19,11 +19,11 @@ use crate::maintenance::eviction::{Room, make_room_between_commands};
 use crate::request::admit::Scope;
 use crate::request::commit::commit;
 use crate::request::{admit, handler, run};
-use crate::session::Wait;
 use crate::state::mailbox::Message;
 use crate::state::move_gate::Moving;
 use crate::state::registry::Row;
 use crate::state::services::Permit;
+use crate::state::wait;
 use crate::worker::{Caller, Worker};
 
 /// The sleep of a background thread that has found no work.
@@ -94,7 +94,7 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
     }
     // A ticket would hold others back meanwhile.
     admit::end_wait(cx);
-    cx.session.wait = Some(Wait::Turn);
+    run::postpone(cx, &wait::INDEX);
     Verdict::Wait
 }
 
@@ -112,7 +112,7 @@ fn admit_in_cluster(cx: &mut Context<'_>, row: &Row) -> Option<Verdict> {
     }
 
     let Some(_permit) = cluster.move_gate.try_move(cx.worker.now.steady_ms) else {
-        run::pause(cx);
+        run::postpone(cx, &wait::CLUSTER_QUERY);
         return Some(Verdict::Wait);
     };
     Some(Verdict::RunMove { _permit })

@@ -10,6 +10,8 @@ use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
 
+use super::wait::Reason;
+
 /// Connections beyond `maxclients` for a synchronous group: two for each member and sentinel, and some
 /// that are not proven yet.
 pub const RESERVED_CLIENTS: usize = 32;
@@ -163,6 +165,17 @@ pub struct ClientInfo {
     pub name_bytes: AtomicUsize,
     /// The blocked client's waiter, for CLIENT UNBLOCK to claim.
     pub waiting: Mutex<Option<Arc<Waiter>>>,
+    /// Set while the server keeps the client waiting. Only the client's event loop writes it.
+    pub delay: Mutex<Option<Delay>>,
+}
+
+/// A wait that the client has not asked for, as CLIENT LIST and the doctor show it.
+#[derive(Debug, Clone, Copy)]
+pub struct Delay {
+    /// The reason that the last attempt has found.
+    pub reason: &'static Reason,
+    /// The time of the first attempt, in steady milliseconds.
+    pub since_ms: i64,
 }
 
 /// The client is blocked.
@@ -284,6 +297,7 @@ impl ClientInfo {
             names: Mutex::default(),
             name_bytes: AtomicUsize::new(0),
             waiting: Mutex::default(),
+            delay: Mutex::default(),
         }
     }
 

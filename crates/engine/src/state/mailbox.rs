@@ -56,7 +56,7 @@ pub enum Message {
         /// The leader term in which the client was served.
         leader_term: Arc<LeaderTerm>,
     },
-    /// A client that waits in the admission queue may retry its command.
+    /// A client may retry its postponed command.
     Resume {
         /// ID of the client.
         client: u64,
@@ -84,7 +84,9 @@ pub enum Message {
     ClusterChanged,
     /// The wall clock has jumped. The event loop drops the sender once it uses the new time.
     DateChanged(Sender<()>),
-    /// Recheck paused clients and the configuration.
+    /// The commit offset or a replica's write limit has risen. Only a loop that has asked gets this.
+    Replicated,
+    /// The state of the server has changed, so postponed commands are tried again.
     Wake,
 }
 
@@ -103,7 +105,7 @@ impl Message {
             | Self::Unblock { client, .. }
             | Self::Kill { client }
             | Self::Snapshot { client, .. } => Some(client),
-            Self::ClusterChanged | Self::DateChanged(_) | Self::Wake => None,
+            Self::ClusterChanged | Self::DateChanged(_) | Self::Replicated | Self::Wake => None,
         }
     }
 }

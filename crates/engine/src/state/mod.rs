@@ -38,3 +38,4 @@ pub mod snapshots;
 pub(crate) mod top_keys;
 pub mod tracking;
 pub mod transfer;
+pub mod wait;

@@ -13,7 +13,8 @@ use ochre_os::sync::Mutex;
 
 /// The longest time for which a hold delays a move.
 pub const HOLD_MS: Millis = 2000;
-/// The time after its last attempt in which a move counts as waiting.
+/// The time after its last attempt in which a move counts as waiting. It is longer than the deadline of
+/// [`super::wait::CLUSTER_QUERY`], so a move that keeps trying keeps its place.
 const WAITING_MS: Millis = 250;
 
 /// The holds and moves of one node.

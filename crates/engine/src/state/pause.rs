@@ -5,6 +5,8 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
+use super::wait::{self, Reason};
+
 /// The commands that have to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pause {
@@ -68,6 +70,19 @@ impl Pauses {
             ("failover_in_progress", self.held_until_ms.load(Ordering::Relaxed))
         } else {
             ("client_pause", self.until_ms())
+        }
+    }
+
+    /// The reason for which a paused command waits at `now_ms`. CLIENT PAUSE comes first, because it
+    /// alone ends without a wake-up.
+    pub(crate) fn wait_reason(&self, now_ms: i64) -> &'static Reason {
+        let bits = self.bits.load(Ordering::Acquire);
+        if bits & BY_CLIENT != 0 && now_ms < self.until_ms() {
+            &wait::CLIENT_PAUSE
+        } else if bits & Holder::Shutdown as u32 != 0 {
+            &wait::SHUTDOWN
+        } else {
+            &wait::FAILOVER
         }
     }
 

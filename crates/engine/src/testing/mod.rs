@@ -206,7 +206,7 @@ impl Bench {
                 self.with(client, |cx| delivery::unblock(cx, Unblocked::by_command(error)));
             }
             Message::Kill { client } => self.disconnect(client),
-            Message::Resume { .. } | Message::Wake => {}
+            Message::Resume { .. } | Message::Replicated | Message::Wake => {}
             other => panic!("the test bench does not handle {other:?}"),
         }
     }

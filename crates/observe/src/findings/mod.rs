@@ -197,7 +197,7 @@ fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
     Some(Advice::new(Action, title, detail, link.into()))
 }
 
-/// Reports a script or a pause that holds commands back now.
+/// Reports a script, a pause or another long wait that delays commands now.
 fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
     if report.number(Field::BUSY_SCRIPTS) > 0.0 {
@@ -222,7 +222,7 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
         "shutdown_in_progress" => {
             phrase!("A shutdown waits for the replicas. SHUTDOWN ABORT ends it.")
         }
-        _ => return None,
+        _ => return long_wait(report),
     };
 
     let title = if report.text(Field::PAUSED_ACTIONS) == "all" {
@@ -230,6 +230,24 @@ fn delayed(evidence: &Evidence<'_>) -> Option<Advice> {
     } else {
         phrase!("Writes wait in a pause")
     };
+    Some(Advice::new(Action, title, detail, "overview".into()))
+}
+
+/// Reports the reason of the longest wait. Waits of less than two seconds are part of normal work.
+fn long_wait(report: &Report) -> Option<Advice> {
+    let seconds = report.number(Field::LONGEST_WAIT_SECONDS);
+    if seconds < 2.0 {
+        return None;
+    }
+
+    let reason = report.text(Field::LONGEST_WAIT_REASON);
+    let title =
+        phrase!("Commands have waited for {0}, with the reason {1}", duration(seconds), reason);
+    let detail = phrase!(
+        "Waiting clients: {0}. CLIENT LIST shows them with wait={1}, and the page on monitoring explains that reason.",
+        count(report.number(Field::LONGEST_WAIT_CLIENTS) as u64),
+        reason
+    );
     Some(Advice::new(Action, title, detail, "overview".into()))
 }
 

@@ -181,6 +181,11 @@ fn a_refusal_is_reported_for_half_a_minute() {
 #[test]
 fn a_pause_is_reported_unless_a_slot_moves() {
     assert_eq!(with_fields!(PAUSED_REASON: "failover_in_progress"), "Writes wait in a pause");
+    assert_eq!(with_fields!(LONGEST_WAIT_REASON: "lease", LONGEST_WAIT_SECONDS: 1), "");
+    assert_eq!(
+        with_fields!(LONGEST_WAIT_REASON: "lease", LONGEST_WAIT_SECONDS: 2),
+        "Commands have waited for 2 s, with the reason lease"
+    );
     assert_eq!(with_fields!(PAUSED_REASON: "slot_migration_in_progress"), "");
 }
 

@@ -116,8 +116,8 @@ impl Network {
         self.pollers.len() - 1
     }
 
-    /// Moves a poller's events into the spare capacity of `events`.
-    pub(crate) fn take_events(&mut self, id: PollerId, events: &mut Vec<Event>) {
+    /// Moves a poller's events into the spare capacity of `events`. Returns whether any is a socket's.
+    pub(crate) fn take_events(&mut self, id: PollerId, events: &mut Vec<Event>) -> bool {
         let poller = &mut self.pollers[id];
         if let Some(token) = poller.woken.take() {
             events.push(Event {
@@ -127,11 +127,14 @@ impl Network {
                 is_read_closed: false,
             });
         }
+
+        let of_waker = events.len();
         while events.len() < events.capacity()
             && let Some(endpoint) = poller.changed.pop_front()
         {
             events.extend(self.endpoints[endpoint].event());
         }
+        events.len() > of_waker
     }
 
     pub(super) fn cut_power(&mut self, host: IpAddr) {

@@ -25,6 +25,7 @@ use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{FeedSource, Session, Wait};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox;
+use ochre_engine::state::wait::{self, Reason};
 use ochre_engine::worker::Worker;
 use ochre_keyspace::shard::Peer;
 use ochre_net::input::{Got, Input};
@@ -77,6 +78,8 @@ pub(crate) struct Connection {
     pub(crate) unread: bool,
     /// The connection is in the event loop's list of paused clients.
     pub(crate) is_listed_as_paused: bool,
+    /// The steady time since which every turn has ended in a wait. A retry does not reset it.
+    pub(crate) delayed_since_ms: Option<i64>,
     /// The connection is in the event loop's list of held output.
     pub(crate) is_listed_as_held: bool,
     /// The peer has closed its side; read the socket to EOF.
@@ -149,6 +152,7 @@ impl Connection {
             stuck: false,
             unread: false,
             is_listed_as_paused: false,
+            delayed_since_ms: None,
             is_listed_as_held: false,
             hung_up: false,
             cannot_write: false,
@@ -301,6 +305,15 @@ impl Connection {
     /// Whether the connection waits for memory before it reads. No event ends that wait.
     pub(crate) fn is_starved(&self) -> bool {
         self.starvation.is_some() || self.awaits_delivery
+    }
+
+    /// The reason why the server keeps this client waiting, if it does.
+    #[inline]
+    pub(crate) fn wait_reason(&self) -> Option<&'static Reason> {
+        match &self.session.wait {
+            Some(wait) => wait.reason(),
+            None => self.is_starved().then_some(&wait::MEMORY),
+        }
     }
 
     /// Returns whether the pool has room for the next read. Otherwise the connection is starved, or closing.

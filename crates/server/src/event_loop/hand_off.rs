@@ -479,7 +479,7 @@ impl EventLoop {
         for push in self.mailbox().take_pushes_of(session.id()) {
             inbox::write(self.engine, session, &push, output.buffer());
         }
-        self.io.outdated.push(session.id());
+        self.catch_up(session);
 
         let Away { messages, read, write, closed, closes_on_return } =
             self.io.connections.take_back(index, connection);

@@ -6,9 +6,9 @@
 //! would take an error for "not done".
 
 use ochre_base::clock::BootTime;
-use ochre_engine::session::Wait;
 use ochre_engine::state::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::wait::Wakeup;
 
 use super::EventLoop;
 use crate::persist::aof::FlushAttempted;
@@ -72,7 +72,7 @@ impl EventLoop {
             log::verbose(&format!("Closing client {addr}: no majority has confirmed its data"));
         }
         if session.held.sendable_bytes() != before {
-            if matches!(session.wait, Some(Wait::Paused)) {
+            if session.postponed().is_some_and(|reason| reason.wakeup == Wakeup::OwnOutput) {
                 self.io.messages.push_back(Message::Resume { client: session.id() });
             }
             self.flush_output(index, flushed);

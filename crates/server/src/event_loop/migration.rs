@@ -15,8 +15,7 @@
 
 use std::io;
 
-use ochre_engine::session::Wait;
-use ochre_engine::state::mailbox::{self, Message, Migrant};
+use ochre_engine::state::mailbox::{self, Migrant};
 use ochre_os::poll::Token;
 
 use super::EventLoop;
@@ -62,10 +61,7 @@ impl EventLoop {
         connection.unread |= connection.handshake_until.is_some();
 
         let client = connection.session.id();
-        self.io.outdated.push(client);
-        if matches!(connection.session.wait, Some(Wait::Paused)) {
-            self.io.messages.push_back(Message::Resume { client });
-        }
+        self.catch_up(&connection.session);
 
         match self.insert(connection) {
             Ok(index) => self.review(index, false),

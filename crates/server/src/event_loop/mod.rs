@@ -51,6 +51,7 @@ use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::Wait;
 use ochre_engine::state::clients::{ClientInfo, FLAG_UNPROVEN};
 use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
+use ochre_engine::state::wait::Wakeup;
 use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
 use ochre_os::poll::{Events, Poll, Registry, Token, Waker};
@@ -84,8 +85,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const INSPECTION_MS: i64 = 1000;
 /// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
 const AWAY_MS: u64 = 100;
-/// Time between two attempts of a starved connection, in milliseconds.
-const STARVED_RETRY_MS: i64 = 10;
 /// Poll timeout of a dormant loop, which only waits for a message.
 const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Retry interval for flushing replies at shutdown.
@@ -226,10 +225,13 @@ struct Io {
     inspected_ms: i64,
     /// Listeners that may have more connections, and when to retry, in steady milliseconds.
     unaccepted: Vec<(usize, i64)>,
-    /// Timeouts of blocked clients, and retries of starved ones: time in steady milliseconds and client ID.
+    /// Timeouts of blocked clients and of handshakes, and retries of starved connections: the time in
+    /// steady milliseconds, and the client's ID.
     timers: BTreeSet<(i64, u64)>,
-    /// Clients held back by a pause.
+    /// Clients whose postponed commands this loop retries, in the order of their arrival.
     paused: VecDeque<u64>,
+    /// The earliest deadline among `paused`, in steady milliseconds.
+    retry_paused_at: Option<i64>,
     memory: limits::MemoryWatch,
     meter: load::Meter,
     /// Clients that are replicas.
@@ -546,8 +548,8 @@ impl EventLoop {
         if let Some(at) = self.io.unaccepted.iter().map(|(_, at)| *at).min() {
             ms = ms.min((at - now).max(0) as u64);
         }
-        if !self.io.paused.is_empty() {
-            ms = ms.min(self.engine.pause_poll_ms(now));
+        if let Some(at) = self.io.retry_paused_at {
+            ms = ms.min((at - now).max(0) as u64);
         }
         Duration::from_millis(ms)
     }
@@ -566,14 +568,10 @@ impl EventLoop {
         let client = connection.session.id();
 
         match &connection.session.wait {
-            None if connection.is_starved() => {
-                self.io.timers.insert((self.worker.now.steady_ms + STARVED_RETRY_MS, client));
-                // The maintenance goes on with the eviction.
-                if let Some(maintenance) = &mut self.io.maintenance {
-                    maintenance.run_soon();
-                }
-            }
-            None if connection.unread && !connection.session.close_after_reply => {
+            None if connection.unread
+                && !connection.session.close_after_reply
+                && !connection.is_starved() =>
+            {
                 self.io.unread.push(index);
             }
             Some(Wait::Blocked(it)) if connection.hung_up && !it.is_running => close = true,
@@ -582,16 +580,15 @@ impl EventLoop {
                     self.io.timers.insert((deadline, client));
                 }
             }
-            Some(Wait::Paused) if !connection.is_listed_as_paused => {
-                connection.is_listed_as_paused = true;
-                self.io.paused.push_back(client);
-            }
-            // A ticket's waker sends a message.
-            None | Some(Wait::Paused | Wait::Turn | Wait::Barrier(_)) => {}
+            None | Some(Wait::Postponed(_) | Wait::Barrier(_)) => {}
         }
         if connection.session.replica.is_some() && !self.io.replicas.contains(&client) {
             self.io.replicas.push(client);
         }
+        if connection.wait_reason().is_some() || connection.delayed_since_ms.is_some() {
+            self.note_wait(index);
+        }
+
         self.note_output(index);
         if close {
             // A client that has closed only its sending side still reads its replies.
@@ -707,6 +704,7 @@ impl EventLoop {
             (Message::Snapshot { client, snapshot }, _) => self.start_stream(client, snapshot),
             (Message::ClusterChanged, _) => self.follow_change(),
             (Message::DateChanged(_told), _) => self.worker.read_clock(self.engine),
+            (Message::Replicated, _) => self.resume_paused_for(Wakeup::Replication),
             (Message::Wake, _) => self.resume_paused(),
             // The client has gone.
             (_, None) => {}

@@ -1,17 +1,18 @@
-//! Clients that wait: blocked in a command, paused, or with a ticket ([`Wait`]).
+//! Clients that wait: blocked in a command, or postponed for a [`Reason`].
 //!
 //! A blocking command ends by a writer's reply, its timeout, CLIENT UNBLOCK, or a change of the role
-//! or the slot map. A ticket's waker sends a message. Then the client's buffered commands run.
+//! or the slot map. A postponed command is tried again at the wake-up or the deadline of its reason.
+//! Then the client's buffered commands run.
 
 use std::io;
 
 use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
 use ochre_engine::context::Context;
 use ochre_engine::request::delivery::{self, Unblocked};
-use ochre_engine::session::Wait;
-use ochre_engine::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
+use ochre_engine::session::{Session, Wait};
+use ochre_engine::state::clients::{Delay, FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use ochre_engine::state::mailbox::Message;
-use ochre_engine::state::pause::Pause;
+use ochre_engine::state::wait::{Reason, Wakeup};
 
 use super::{EventLoop, ThreadResources};
 use crate::event_loop::connection::{Connection, Next};
@@ -51,10 +52,12 @@ impl EventLoop {
         let Message::Resume { client } = message else { return false };
         let Some(index) = self.io.connections.index_of(*client) else { return false };
         let connection = self.io.connections.here(index);
-        connection.is_some_and(|it| matches!(it.session.wait, Some(Wait::Turn)))
+        connection
+            .and_then(|it| it.session.postponed())
+            .is_some_and(|it| it.wakeup == Wakeup::Waker)
     }
 
-    /// Retries the command of a client that is paused or queued for locks.
+    /// Retries a client's postponed command, or tests its barrier again.
     pub(super) fn resume(&mut self, index: usize) {
         // A ticket may be woken twice. The second message must not touch the client's input.
         let wait = self.io.connections.here(index).and_then(|it| it.session.wait.as_ref());
@@ -62,20 +65,76 @@ impl EventLoop {
             return;
         }
         self.with_connection(index, |connection, resources| {
+            // The command may run for long, and does not wait meanwhile.
+            *connection.session.info.delay.lock() = None;
             delivery::resume(resources.engine, &mut connection.session);
             run_buffered(connection, resources)
         });
     }
 
-    /// Lets paused clients try again; those that still have to wait pause again.
+    /// Publishes why a connection waits after its turn, or that it no longer does. Plans its retry.
+    #[cold]
+    pub(super) fn note_wait(&mut self, index: usize) {
+        let now_ms = self.worker.now.steady_ms;
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let Some(reason) = connection.wait_reason() else {
+            connection.delayed_since_ms = None;
+            *connection.session.info.delay.lock() = None;
+            return;
+        };
+        let since_ms = *connection.delayed_since_ms.get_or_insert(now_ms);
+        *connection.session.info.delay.lock() = Some(Delay { reason, since_ms });
+
+        let client = connection.session.id();
+        let Some(retry_at) = reason.retry_at(&self.engine.pauses, now_ms) else { return };
+        if connection.session.is_waiting() {
+            if !std::mem::replace(&mut connection.is_listed_as_paused, true) {
+                self.io.paused.push_back(client);
+            }
+            self.io.retry_paused_at =
+                Some(self.io.retry_paused_at.map_or(retry_at, |at| at.min(retry_at)));
+        } else {
+            // A starved connection has no command to retry. It reads again, and eviction goes on meanwhile.
+            self.io.timers.insert((retry_at, client));
+            if let Some(maintenance) = &mut self.io.maintenance {
+                maintenance.run_soon();
+            }
+        }
+    }
+
+    /// Makes up for the messages to all loops that a client has missed while its connection was away.
+    pub(super) fn catch_up(&mut self, session: &Session) {
+        self.io.outdated.push(session.id());
+        if session.postponed().is_some_and(Reason::is_pause) {
+            self.io.messages.push_back(Message::Resume { client: session.id() });
+        }
+    }
+
+    /// Retries the commands of all paused clients. Those that still have to wait are postponed again.
     pub(super) fn resume_paused(&mut self) {
-        // The count is fixed, because a client that pauses again returns to the end of the list.
+        self.io.retry_paused_at = None;
+        self.resume_paused_if(|_| true);
+    }
+
+    /// Retries the commands of the paused clients that wait for this event.
+    pub(super) fn resume_paused_for(&mut self, wakeup: Wakeup) {
+        self.resume_paused_if(|reason| reason.wakeup == wakeup);
+    }
+
+    fn resume_paused_if(&mut self, is_woken: impl Fn(&Reason) -> bool) {
+        // The count is fixed, because a client that still waits returns to the end of the list.
         for _ in 0..self.io.paused.len() {
             let Some(client) = self.io.paused.pop_front() else { return };
             let Some(index) = self.io.connections.index_of(client) else { continue };
             let Some(connection) = self.io.connections.here(index) else { continue };
+            let reason = connection.session.postponed().filter(|reason| reason.is_pause());
+            if reason.is_some_and(|reason| !is_woken(reason)) {
+                self.io.paused.push_back(client);
+                continue;
+            }
+
             connection.is_listed_as_paused = false;
-            if matches!(connection.session.wait, Some(Wait::Paused)) {
+            if reason.is_some() {
                 self.resume(index);
             }
         }
@@ -118,7 +177,7 @@ impl EventLoop {
         self.resume_paused();
     }
 
-    /// Updates the waiting clients after the role, the slot map or a pause has changed.
+    /// Updates the waiting clients after the role or the slot map has changed, or a deadline has passed.
     pub(super) fn update_waiting(&mut self) {
         // A FAILOVER may still be aborted, and its target would send the clients back.
         if self.worker.role_version != self.io.role_version
@@ -133,8 +192,9 @@ impl EventLoop {
                 self.end_what_has_moved(index);
             }
         }
-        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.steady_ms) == Pause::Off
-        {
+
+        // All are retried at the first deadline, because that keeps their order and needs only one timer.
+        if self.io.retry_paused_at.is_some_and(|at| at <= self.worker.now.steady_ms) {
             self.resume_paused();
         }
     }

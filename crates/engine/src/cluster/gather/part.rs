@@ -24,6 +24,7 @@ use crate::request::services;
 use crate::state::coordinators::Job;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
+use crate::state::wait;
 
 /// Runs CLUSTER PART, which has passed the gate.
 pub(crate) fn serve(
@@ -183,7 +184,7 @@ fn hold(cx: &mut Context<'_>, request: &Hold) -> Result<Step> {
     if !engine.cluster.move_gate.try_hold(cx.session.id(), cx.worker.now.steady_ms)
         || engine.migrations.hold_any()
     {
-        return Ok(run::pause(cx));
+        return Ok(run::postpone(cx, &wait::SLOT_MOVE));
     }
 
     let layout = layout(cx, Some(request.scope))?;

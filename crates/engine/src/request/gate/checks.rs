@@ -21,6 +21,7 @@ use crate::state::acl::is_one_command;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_GROUP_LINK, FLAG_READONLY};
 use crate::state::pause::Pause;
 use crate::state::registry::{Row, Run};
+use crate::state::wait;
 use crate::worker::Source;
 
 /// Limit of the unsent output of a client that has not logged in, in bytes.
@@ -203,7 +204,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     }
     // After a failover, the slot map changes a moment before the role. Writes wait for both.
     let waits = cx.worker.follows && route::awaits_role(cx) && may_write(cx, row, args);
-    if waits { Err(Stop::Pause) } else { Ok(()) }
+    if waits { Err(Stop::Wait(&wait::ROLE_CHANGE)) } else { Ok(()) }
 }
 
 pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -256,7 +257,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
         // Only a command that may allocate waits for compression, or for keys that are in use.
         _ if !any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => Ok(()),
-        Ok(Room::Compressing) => Err(Stop::Pause),
+        Ok(Room::Compressing) => Err(Stop::Wait(&wait::COMPRESSION)),
         Err(refusal) => Err(Stop::Retry(refusal)),
     }
 }
@@ -349,7 +350,11 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     {
         // The target of a FAILOVER would send the client back until it has taken over.
         let is_early = cx.engine.failover.is_in_progress();
-        return if is_early { Err(Stop::Pause) } else { refuse(primary.redirect()) };
+        return if is_early {
+            Err(Stop::Wait(&wait::FAILOVER))
+        } else {
+            refuse(primary.redirect())
+        };
     }
     Ok(())
 }
@@ -358,15 +363,19 @@ pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
     if !declares_writes(cx, request.row, request.args) {
         return Ok(());
     }
+    if request.script.is_some() {
+        return Err(ReplyError::fixed(READ_ONLY).into());
+    }
+
+    // A sentinel pauses the writers of an old primary until it has disconnected them.
+    let now_ms = cx.worker.now.steady_ms;
+    if cx.engine.pause(now_ms) != Pause::Off {
+        return Err(Stop::Wait(cx.engine.pauses.wait_reason(now_ms)));
+    }
+
     // If a FAILOVER is aborted, this server takes the write after all.
     let may_lead = cx.engine.failover.is_on() || !cx.engine.primary_link.is_on();
-    // A sentinel pauses the writers of an old primary until it has disconnected them.
-    let is_held = cx.engine.pause(cx.worker.now.steady_ms) != Pause::Off;
-    if (may_lead || is_held) && request.script.is_none() {
-        Err(Stop::Pause)
-    } else {
-        Err(ReplyError::fixed(READ_ONLY).into())
-    }
+    Err(if may_lead { Stop::Wait(&wait::ROLE_CHANGE) } else { ReplyError::fixed(READ_ONLY).into() })
 }
 
 pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -443,11 +452,16 @@ pub(super) fn no_database(_: &mut Context<'_>, request: &Request<'_>) -> Verdict
 }
 
 pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    if holds::touches(cx, request.row, request.args) { Err(Stop::Pause) } else { Ok(()) }
+    if holds::touches(cx, request.row, request.args) {
+        Err(Stop::Wait(&wait::MIGRATION))
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    let is_held = match cx.engine.pause(cx.worker.now.steady_ms) {
+    let now_ms = cx.worker.now.steady_ms;
+    let is_paused = match cx.engine.pause(now_ms) {
         Pause::Off => false,
         // Any command of the primary moves the replication offset.
         Pause::Write => cx.worker.is_replaying() || may_write(cx, request.row, request.args),
@@ -460,7 +474,11 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         || is_heartbeat
         || request.row.spec.flags.contains(Flags::ALLOW_PAUSED)
         || is_rescue(cx, request);
-    if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }
+    if is_paused && !is_exempt {
+        Err(Stop::Wait(cx.engine.pauses.wait_reason(now_ms)))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the command may add to the replication log. A script may, unless it declares `no-writes`.

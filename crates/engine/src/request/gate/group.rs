@@ -17,6 +17,7 @@ use crate::actions::group;
 use crate::context::Context;
 use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN};
 use crate::state::registry::{Row, Run};
+use crate::state::wait;
 
 /// The uncommitted log above which writers wait, in bytes. A smaller backlog lowers it.
 const UNCOMMITTED_MAX: u64 = 1 << 20;
@@ -89,7 +90,8 @@ pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         cx.engine.replicas.backpressure_waits.fetch_add(1, Relaxed);
     }
     cx.session.held.queued_at_offset = Some(end);
-    Err(if cx.worker.has_lease || !cx.worker.is_in_group { Stop::Pause } else { without_lease(cx) })
+    let lacks_lease = cx.worker.is_in_group && !cx.worker.has_lease;
+    Err(if lacks_lease { without_lease(cx) } else { Stop::Wait(&wait::REPLICATION_LAG) })
 }
 
 /// Lets a connection beyond `maxclients` do nothing but prove that it is a member's or a sentinel's.
@@ -122,7 +124,7 @@ fn is_sentinel(cx: &Context<'_>) -> bool {
 pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
     if cx.session.held.is_full(cx.out.pending()) {
-        return Err(Stop::Pause);
+        return Err(Stop::Wait(&wait::UNCOMMITTED_OUTPUT));
     }
 
     if !row.is_plain {
@@ -164,7 +166,7 @@ fn without_lease(cx: &Context<'_>) -> Stop {
     let stays_on = cx.worker.runtime.settings.sync_replicas > 0;
     match group::with(cx.engine, |machine| machine.refusal()) {
         Some(reason) if stays_on => ReplyError::new(format!("NOSYNCREPLICAS {reason}")).into(),
-        _ => Stop::Pause,
+        _ => Stop::Wait(&wait::LEASE),
     }
 }
 

@@ -27,6 +27,7 @@ use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::migrations::Held;
 use crate::state::registry::Row;
+use crate::state::wait;
 
 impl Engine {
     /// Holds back writes to these slots. On return, no such write is in progress.
@@ -72,7 +73,7 @@ pub(crate) fn before_ask(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result<
         return Ok(());
     }
     if engine.migrations.hold_any() && touches(cx, row, args) {
-        return Err(Stop::Pause);
+        return Err(Stop::Wait(&wait::MIGRATION));
     }
     match engine.saves.aof_error().and_then(|_| disk_error(engine, settings)) {
         Some(error) => Err(error.into()),

@@ -25,6 +25,7 @@ use crate::context::Context;
 use crate::state::clients::FLAG_UNPROVEN;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
+use crate::state::wait::Reason;
 use crate::worker::Source;
 
 pub(crate) use self::checks::{declares_writes, disk_error, loading_error, unknown};
@@ -121,8 +122,8 @@ pub(crate) enum Stop {
     Refuse(ReplyError),
     /// The command is queued for EXEC.
     Queue,
-    /// The client waits for the end of a pause, and the command is tried again.
-    Pause,
+    /// The command is postponed, and tried again when the reason may have ended.
+    Wait(&'static Reason),
     /// The gate cannot decide without data that is in use.
     Retry(Refusal),
     /// The command waits until this script has ended or is busy.

@@ -162,3 +162,19 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
         assert_eq!(bench.receive("idle"), Err(ErrorKind::UnexpectedEof));
     }
 }
+
+#[test]
+fn a_paused_client_shows_its_reason_and_keeps_its_place() {
+    let mut bench = Bench::new(1);
+    bench.pipeline("admin", &["CLIENT PAUSE 5000 WRITE"]);
+    for name in ["a", "b", "c"] {
+        assert_eq!(bench.pipeline(name, &[&format!("RPUSH order {name}")]), [""; 0]);
+        bench.advance(Duration::from_millis(700));
+    }
+    let list = bench.pipeline("admin", &["CLIENT LIST"]).concat();
+    assert_eq!(list.matches(" wait=client-pause").count(), 3, "{list}");
+
+    bench.advance(Duration::from_millis(2900));
+    assert_eq!(bench.pipeline("admin", &["LRANGE order 0 -1"]), [r#"["a", "b", "c"]"#]);
+    assert!(!bench.pipeline("admin", &["CLIENT LIST"]).concat().contains(" wait="));
+}

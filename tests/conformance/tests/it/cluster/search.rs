@@ -288,6 +288,25 @@ fn a_missing_shard_is_an_error_unless_the_index_has_one_slot() {
     wait_until("the recovery", || ask(node, "FT.SEARCH i * LIMIT 0 0") == "[(int) 300]");
 }
 
+/// The simulation fails an event loop that spins while the move waits.
+#[test]
+fn a_move_behind_a_query_waits_without_spinning_and_says_why() {
+    simulate!();
+    let cluster = Cluster::start_with(&[&Ochre; 3], 3, PATIENT);
+    let node = &cluster.0[0];
+    let mut query = node.client();
+    let freeze_moves = format!(r#"CLUSTER PART 1 {} "\x02\x00\x00\x00""#, cluster.ids()[0]);
+    assert!(!query.shown(&freeze_moves).starts_with("(err)"));
+
+    let mut mover = node.client();
+    mover.send(&["CLUSTER", "SETSLOT", "866", "STABLE"]);
+    wait_until("the reason", || ask(node, "CLIENT LIST").contains(" wait=cluster-query"));
+
+    // The query never ends, so the move goes on when its two seconds have passed.
+    assert_eq!(show(&mover.reply()), "OK");
+    assert!(!ask(node, "CLIENT LIST").contains(" wait="));
+}
+
 #[test]
 fn the_link_user_needs_one_right_and_the_client_is_checked_on_its_own_node() {
     let setup = Setup::new("cluster-search");
