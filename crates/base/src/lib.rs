@@ -16,6 +16,7 @@ pub mod lzf;
 pub mod memory;
 pub mod module_settings;
 pub mod num;
+pub mod pacer;
 pub mod padded;
 pub mod plant;
 pub mod pool;

@@ -7,7 +7,7 @@
 //!
 //! Writes are paused with a separate bit from CLIENT PAUSE (`Engine::hold_writes`), so neither
 //! pause ends the other. The pause ends when the new primary replies; this server is then a replica
-//! and refuses writes. An event loop calls [`tick`] at least every 100 ms, and the link thread
+//! and refuses writes. Event loop 0 calls [`tick`] in each iteration, and the link thread
 //! reports the result.
 //!
 //! Each step holds the role lock from its check to its last effect, as REPLICAOF does. So an abort
@@ -54,6 +54,7 @@ pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, request: FailoverReques
     engine.failover.barrier.store(engine.hold_writes(Holder::Failover, true), Ordering::Release);
     // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+    engine.wake(0);
     true
 }
 

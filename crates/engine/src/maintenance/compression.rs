@@ -7,7 +7,9 @@
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
+use ochre_base::pacer::Pace;
 use ochre_keyspace::compression::training::{self, Store};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
@@ -18,9 +20,9 @@ use crate::state::mailbox::Message;
 
 /// The share of the strings' memory that a new dictionary must save.
 const GAIN_MIN: f64 = 0.1;
-/// The thread rests for so many times its last run, but at most for `REST_MAX_NS`.
-const REST_FACTOR: u64 = 9;
-const REST_MAX_NS: u64 = 60_000_000_000;
+/// The thread runs for a tenth of the time, but rests for a minute at most.
+const PACE: Pace =
+    Pace { percent: 10, burst: Duration::ZERO, longest_rest: Duration::from_secs(60) };
 /// The thread sleeps after it has worked for so long, so that commands get the shard.
 const STRETCH_NS: u64 = 500_000;
 /// The longest time for which writers wait for a first round. Its pass over a large keyspace takes
@@ -111,16 +113,14 @@ fn start(
     work: impl FnOnce(&Background, u64) + Send + 'static,
 ) {
     let began_ns = engine.host.ticks_ns();
-    let rests_until_ns = &engine.compressor.rests_until_ns;
-    let until_ns = rests_until_ns.load(SeqCst);
-    let has_rested = until_ns <= began_ns || (is_first_round && until_ns != u64::MAX);
-    let is_free = has_rested && !engine.loading.is_on();
-    if !is_free || rests_until_ns.compare_exchange(until_ns, u64::MAX, SeqCst, SeqCst).is_err() {
+    let compressor = &engine.compressor;
+    let has_rested = is_first_round || compressor.pacer.lock().resumes_ns() <= began_ns;
+    if !has_rested || engine.loading.is_on() || compressor.is_running.swap(true, SeqCst) {
         return;
     }
 
     if is_first_round {
-        engine.compressor.awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
+        compressor.awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
     }
     let run = move || {
         work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns);
@@ -129,12 +129,14 @@ fn start(
         }
 
         let now_ns = engine.host.ticks_ns();
-        let rest_ns = REST_FACTOR * now_ns.saturating_sub(began_ns);
-        rests_until_ns.store(now_ns + rest_ns.min(REST_MAX_NS), SeqCst);
+        let took = Duration::from_nanos(now_ns.saturating_sub(began_ns));
+        compressor.pacer.lock().charge(PACE, took, now_ns);
+        compressor.is_running.store(false, SeqCst);
     };
     if let Err(error) = engine.host.spawn_blocking("compressor", Box::new(run)) {
         engine.host.log(&format!("Cannot start the thread that trains dictionaries: {error}"));
         end_first_round(engine);
-        rests_until_ns.store(began_ns + REST_MAX_NS, SeqCst);
+        compressor.pacer.lock().resume_at(began_ns + PACE.longest_rest.as_nanos() as u64);
+        compressor.is_running.store(false, SeqCst);
     }
 }

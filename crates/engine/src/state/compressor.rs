@@ -2,14 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
+use ochre_base::pacer::Pacer;
 use ochre_keyspace::compression::Compression;
 use ochre_os::sync::Mutex;
 
 /// The schedule of the thread, and its last estimate.
 #[derive(Debug, Default)]
 pub(crate) struct Compressor {
-    /// The monotonic time from which the thread may start again, in nanoseconds; the maximum while it runs.
-    pub(crate) rests_until_ns: AtomicU64,
+    /// The thread is running.
+    pub(crate) is_running: AtomicBool,
+    /// The rest between two runs of the thread.
+    pub(crate) pacer: Mutex<Pacer>,
     /// The monotonic time until which writers wait for the first round, in nanoseconds; 0 if none runs.
     pub(crate) awaited_until_ns: AtomicU64,
     /// The last such round has found no dictionary in a well-filled server, so writers wait for no other.

@@ -15,7 +15,10 @@
 //! Failure cases: a pass waits while a snapshot needs the next database. Waste that a pass did not
 //! reduce starts another one only after [`RETRY_NS`]. An embedded server leaves slabs alone.
 
+use std::time::Duration;
+
 use ochre_base::memory;
+use ochre_base::pacer::{Pace, Pacer};
 use ochre_config::defrag::DefragSettings;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -61,8 +64,8 @@ pub(crate) struct Defragmenter {
     survey_due_ns: u64,
     pass: Option<Pass>,
     last_pass: Option<LastPass>,
-    /// Time of the next step of a pass. It lies in the past while the pass has unused time.
-    due_ns: u64,
+    /// Gives the time of the next step of a pass.
+    pacer: Pacer,
     /// Time of the next check of resident memory. `poll_interval_ns` is the interval between checks.
     poll_due_ns: u64,
     poll_interval_ns: u64,
@@ -119,7 +122,7 @@ impl Defragmenter {
             survey_due_ns: 0,
             pass: None,
             last_pass: None,
-            due_ns: 0,
+            pacer: Pacer::default(),
             poll_due_ns: 0,
             purge_due_ns: 0,
             poll_interval_ns: POLL_INTERVAL_NS,
@@ -187,7 +190,7 @@ impl Defragmenter {
             if may_pass {
                 let new = Pass { began_ns: now_ns, ..Pass::default() };
                 self.pass.get_or_insert(new).is_urgent = true;
-                self.due_ns = now_ns;
+                self.pacer.resume_at(now_ns);
             }
         }
 
@@ -198,7 +201,7 @@ impl Defragmenter {
 
     /// Time of the next step of a pass; `None` if no pass is running. The survey needs no wake-up.
     pub(crate) fn step_due_ns(&self) -> Option<u64> {
-        self.pass.as_ref().map(|_| self.due_ns)
+        self.pass.as_ref().map(|_| self.pacer.resumes_ns())
     }
 
     /// Runs one defragmentation step if it is due.
@@ -213,7 +216,7 @@ impl Defragmenter {
             if let Some(survey) = self.survey.step(&engine.shards) {
                 self.consider_pass(&survey, settings, now_ns);
             }
-        } else if now_ns >= self.due_ns {
+        } else if now_ns >= self.pacer.resumes_ns() {
             self.continue_pass(engine, settings, clock, now_ns);
         }
     }
@@ -240,7 +243,7 @@ impl Defragmenter {
             pass.waste = pass.waste.max(waste);
         } else if self.last_pass.is_none() {
             self.pass = Some(Pass { percent, waste, began_ns: now_ns, ..Pass::default() });
-            self.due_ns = now_ns;
+            self.pacer.resume_at(now_ns);
         }
     }
 
@@ -259,10 +262,10 @@ impl Defragmenter {
 
         // A proportional pause follows each step. Unused time accumulates up to one cycle.
         let percent = if pass.is_urgent { URGENT_PERCENT } else { settings.bounded(pass.percent) };
-        let cycle_ns = (settings.cycle_us * 1000).max(STEP_NS);
-        let took_ns = clock.ticks_ns().saturating_sub(now_ns).min(cycle_ns);
-        let earliest_ns = now_ns.saturating_sub(cycle_ns * 100 / percent);
-        self.due_ns = self.due_ns.max(earliest_ns) + took_ns * 100 / percent;
+        let burst = Duration::from_nanos((settings.cycle_us * 1000).max(STEP_NS));
+        let pace = Pace { percent, burst, longest_rest: burst * 100 / percent as u32 };
+        let ended_ns = clock.ticks_ns();
+        self.pacer.charge(pace, Duration::from_nanos(ended_ns.saturating_sub(now_ns)), ended_ns);
 
         let mut stats = engine.stats(0);
         stats.defrag.hits += step.counts.hits;
@@ -275,8 +278,8 @@ impl Defragmenter {
         match outcome {
             Some(Defragged::Done) => self.end_pass(engine, now_ns),
             Some(Defragged::Paused) => {}
-            Some(Defragged::Blocked) => self.due_ns = now_ns + IDLE_NS,
-            None => self.due_ns = self.due_ns.max(now_ns + STEP_NS),
+            Some(Defragged::Blocked) => self.pacer.resume_at(now_ns + IDLE_NS),
+            None => self.pacer.resume_at(self.pacer.resumes_ns().max(now_ns + STEP_NS)),
         }
         outcome == Some(Defragged::Paused)
     }

@@ -6,7 +6,7 @@
 //! takes over the event loop, and the next spare becomes the watchdog. The original thread finishes
 //! its command, returns the connection ([`Returned`]) and becomes a spare.
 //!
-//! No cost estimate is needed, so this covers all commands, scripts and keyspace maintenance
+//! No cost estimate is needed, so this covers all commands, scripts and background tasks
 //! (expiry, eviction, starting a snapshot).
 //!
 //! **Ownership.** The thread has its stack, its buffers, its interpreter and its [`Worker`]. The
@@ -43,7 +43,7 @@ use ochre_os::thread::{self, JoinHandle, Thread};
 use super::connections::Away;
 use super::{EventLoop, Io, Ready, Shared};
 use crate::event_loop::connection::{Connection, Next, Traffic};
-use crate::event_loop::maintenance::Maintenance;
+use crate::event_loop::schedule::ParkedTasks;
 use crate::process::instance;
 use crate::process::loop_time::LoopTime;
 
@@ -180,7 +180,7 @@ pub(crate) struct ThreadResources<'t> {
 #[derive(Default)]
 pub(super) struct Returned {
     connection: Option<ReturnedConnection>,
-    maintenance: Option<Box<Maintenance>>,
+    tasks: Option<Box<ParkedTasks>>,
     own_keys: OwnKeys,
 }
 
@@ -437,19 +437,16 @@ impl EventLoop {
         }
     }
 
-    /// Runs keyspace maintenance with the event loop parked. After a takeover, maintenance pauses
-    /// until its state is returned.
-    pub(super) fn maintain_parked(
+    /// Runs background tasks with the event loop parked. After a takeover, those tasks pause until
+    /// their state is returned.
+    pub(super) fn with_parked_tasks(
         &mut self,
-        work: impl FnOnce(&mut Maintenance, &mut ThreadResources<'_>),
+        work: impl FnOnce(&mut ParkedTasks, &mut ThreadResources<'_>),
     ) {
-        let Some(mut maintenance) = self.io.maintenance.take() else { return };
-        match self.run_parked(false, |resources| work(&mut maintenance, resources)) {
-            Ok(()) => self.io.maintenance = Some(maintenance),
-            Err(()) => {
-                let maintenance = Some(maintenance);
-                self.give_back(Returned { maintenance, ..Returned::default() });
-            }
+        let Some(mut tasks) = self.io.schedule.parked.take() else { return };
+        match self.run_parked(false, |resources| work(&mut tasks, resources)) {
+            Ok(()) => self.io.schedule.parked = Some(tasks),
+            Err(()) => self.give_back(Returned { tasks: Some(tasks), ..Returned::default() }),
         }
     }
 
@@ -464,8 +461,9 @@ impl EventLoop {
     /// Reintegrates the state that the previous owner held at the takeover.
     pub(super) fn take_back(&mut self, returned: Returned) {
         self.worker.own_keys.add(returned.own_keys);
-        if returned.maintenance.is_some() {
-            self.io.maintenance = returned.maintenance;
+        if returned.tasks.is_some() {
+            self.io.schedule.parked = returned.tasks;
+            self.io.schedule.run_soon(0);
         }
 
         let Some(ReturnedConnection { index, mut connection, close }) = returned.connection else {

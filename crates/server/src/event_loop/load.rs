@@ -11,6 +11,7 @@ use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 
 use super::balancer::{self, Balancer, Sample, WINDOW_NS};
+use super::schedule::named;
 use super::{EventLoop, Shared};
 
 /// Maximum connections that an inactive loop gives away in one iteration.
@@ -133,8 +134,31 @@ impl EventLoop {
         }
     }
 
-    /// Measures an iteration that has lasted from `began_ns` to `now_ns`, and migrates connections.
-    pub(super) fn balance(&mut self, began_ns: u64, now_ns: u64) {
+    /// Adds an iteration that has lasted from `began_ns` to `now_ns` to the statistics and to the load.
+    pub(super) fn end_iteration(&mut self, began_ns: u64, now_ns: u64) {
+        self.balance(began_ns, now_ns);
+        self.watch_memory();
+        self.count_traffic();
+
+        let mut stats = self.engine.stats(self.worker.index);
+        stats.own_keys = self.worker.own_keys.count() as u64;
+        stats.cycles += 1;
+        stats.turned_ms =
+            if self.io.meter.is_dormant { i64::MAX } else { self.worker.now.steady_ms };
+        stats.cycle_us += (now_ns - began_ns) / 1000;
+    }
+
+    pub(super) fn count_traffic(&mut self) {
+        let traffic = std::mem::take(&mut self.traffic);
+        let mut stats = self.engine.stats(self.worker.index);
+        stats.reads += traffic.reads;
+        stats.net_in += traffic.net_in;
+        stats.writes += traffic.writes;
+        stats.net_out += traffic.net_out;
+    }
+
+    /// Adds an iteration to the window's load, and migrates connections.
+    fn balance(&mut self, began_ns: u64, now_ns: u64) {
         let Meter { sample, requests, .. } = &mut self.io.meter;
         let served = &requests[sample.requests as usize..];
         let count = served.len() as u64;
@@ -178,7 +202,7 @@ impl EventLoop {
         sample.fixed_share = times.clone().fold(0.0, f64::max) / times.sum::<f64>().max(1.0);
 
         // Expiry gets only a part of a loop's time. So a backlog needs more loops, however idle they look.
-        if self.io.maintenance.as_ref().is_some_and(|it| it.is_behind) {
+        if self.io.schedule.is_behind(const { named("expire-keys") | named("expire-fields") }) {
             sample =
                 Sample { cpu_ns: sample.length_ns, has_queue: true, fixed_share: 0.0, ..sample };
         }

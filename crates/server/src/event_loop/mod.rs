@@ -2,7 +2,7 @@
 //!
 //! One iteration: accept; poll; drain the mailbox; read each ready connection once and run its
 //! commands; drain the mailbox again; handle clients whose state changed; write each connection's
-//! output once; do a slice of maintenance. Only the poll blocks, until an event, a message or the
+//! output once; run the tasks that are due. Only the poll blocks, until an event, a message or the
 //! next timer. During potentially slow work, another thread can take over the event loop
 //! ([`hand_off`]).
 //!
@@ -15,8 +15,8 @@
 //! - [`held`]: output that waits for the disk, or for a majority of the group;
 //! - [`waiting`]: clients that wait;
 //! - [`hand_off`]: takeover by another thread during a slow command;
-//! - [`periodic`]: statistics, maintenance and saves;
-//! - [`maintenance`], [`defrag`]: expiry, rehashing and defragmentation;
+//! - [`tasks`], [`schedule`]: the table of background tasks, and when they run;
+//! - [`defrag`]: active defragmentation;
 //! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
@@ -28,11 +28,11 @@ mod hand_off;
 mod held;
 mod limits;
 mod load;
-mod maintenance;
 mod migration;
-mod periodic;
 mod read_ahead;
 mod replicas;
+mod schedule;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -61,7 +61,7 @@ use ochre_resp::request::ArgRange;
 
 use self::connections::{Connections, Presence};
 use crate::event_loop::connection::{Connection, Next, Traffic};
-use crate::event_loop::maintenance::Maintenance;
+use crate::event_loop::schedule::{ParkedTasks, Schedule};
 use crate::link::Services;
 use crate::link::group::GroupSwitch;
 use crate::persist::aof::{Aof, FlushAttempted};
@@ -81,10 +81,6 @@ const WAKER: Token = Token(usize::MAX);
 const EVENTS: usize = 256;
 /// Time allowed at shutdown for clients to read their pending replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time between two inspections of all clients, in milliseconds.
-const INSPECTION_MS: i64 = 1000;
-/// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
-const AWAY_MS: u64 = 100;
 /// Poll timeout of a dormant loop, which only waits for a message.
 const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Retry interval for flushing replies at shutdown.
@@ -219,10 +215,7 @@ struct Io {
     /// Clients whose blocking commands and subscriptions must be rechecked after a change of the
     /// role or the slot map.
     outdated: Vec<u64>,
-    /// Keyspace maintenance state; `None` while another thread holds it.
-    maintenance: Option<Box<Maintenance>>,
-    /// Time of the last client inspection, in steady milliseconds.
-    inspected_ms: i64,
+    schedule: Schedule,
     /// Listeners that may have more connections, and when to retry, in steady milliseconds.
     unaccepted: Vec<(usize, i64)>,
     /// Timeouts of blocked clients and of handshakes, and retries of starved connections: the time in
@@ -279,9 +272,8 @@ impl EventLoop {
         poll: LoopPoll,
         worker: Box<Worker>,
     ) -> Self {
-        let maintenance = Maintenance::new(usize::from(worker.index), &shared.defrag);
         let mut event_loop = Self::spare(engine, shared, worker);
-        event_loop.io.maintenance = Some(Box::new(maintenance));
+        event_loop.io.schedule.parked = Some(ParkedTasks::new());
         event_loop.io.poll = Some(poll);
         event_loop.follow_policy();
         // An inactive loop becomes dormant in its first iteration.
@@ -376,8 +368,9 @@ impl EventLoop {
         self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
 
         self.flush_all();
-        self.end_iteration(began);
-        self.work_on_data();
+        let ended = self.shared.clock.ticks_ns();
+        self.end_iteration(began, ended);
+        self.run_tasks(began, ended);
     }
 
     /// Queues undrained connections and new readiness events.
@@ -538,9 +531,8 @@ impl EventLoop {
             return DORMANT_TIMEOUT;
         }
 
-        let maintenance = self.io.maintenance.as_ref();
-        let mut ms =
-            maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.worker, &self.shared.clock));
+        let task_ns = self.io.schedule.wake_ns().saturating_sub(self.shared.clock.ticks_ns());
+        let mut ms = task_ns.div_ceil(1_000_000);
         let now = self.worker.now.steady_ms;
         if let Some((at, _)) = self.io.timers.first() {
             ms = ms.min((at - now).max(0) as u64);
@@ -705,7 +697,10 @@ impl EventLoop {
             (Message::ClusterChanged, _) => self.follow_change(),
             (Message::DateChanged(_told), _) => self.worker.read_clock(self.engine),
             (Message::Replicated, _) => self.resume_paused_for(Wakeup::Replication),
-            (Message::Wake, _) => self.resume_paused(),
+            (Message::Wake, _) => {
+                self.io.schedule.run_soon(schedule::AT_WAKE);
+                self.resume_paused();
+            }
             // The client has gone.
             (_, None) => {}
         }

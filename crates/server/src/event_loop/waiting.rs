@@ -14,6 +14,7 @@ use ochre_engine::state::clients::{Delay, FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::wait::{Reason, Wakeup};
 
+use super::schedule::named;
 use super::{EventLoop, ThreadResources};
 use crate::event_loop::connection::{Connection, Next};
 
@@ -96,9 +97,7 @@ impl EventLoop {
         } else {
             // A starved connection has no command to retry. It reads again, and eviction goes on meanwhile.
             self.io.timers.insert((retry_at, client));
-            if let Some(maintenance) = &mut self.io.maintenance {
-                maintenance.run_soon();
-            }
+            self.io.schedule.run_soon(const { named("evict") });
         }
     }
 
@@ -170,9 +169,7 @@ impl EventLoop {
             }
         }
         // The keys of lost slots must go without delay.
-        if let Some(maintenance) = &mut self.io.maintenance {
-            maintenance.run_soon();
-        }
+        self.io.schedule.run_soon(const { named("drop-foreign-keys") });
         // Paused commands may need a redirect now.
         self.resume_paused();
     }

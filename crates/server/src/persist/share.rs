@@ -16,6 +16,7 @@
 
 use std::time::Duration;
 
+use ochre_base::pacer::{Pace, Pacer};
 use ochre_os::time::{process_time, thread_time};
 use ochre_os::{platform, simulation, thread};
 
@@ -42,6 +43,7 @@ pub(super) struct Share<'c> {
     clock: &'c Clock,
     /// The current share, in percent of one CPU.
     percent: u64,
+    pacer: Pacer,
     /// Start of the current work slice, in nanoseconds.
     worked_from_ns: u64,
     /// The thread's CPU time at the start of the slice.
@@ -63,6 +65,7 @@ impl<'c> Share<'c> {
         Self {
             clock,
             percent: LEAST,
+            pacer: Pacer::default(),
             worked_from_ns: clock.ticks_ns(),
             taken_ns: thread_ns(),
             last,
@@ -87,9 +90,11 @@ impl<'c> Share<'c> {
         if self.percent < 100 && !is_pressed {
             // Use CPU time, not wall time: waiting for the disk or a CPU costs other threads
             // nothing.
-            let took_ns = thread_ns().saturating_sub(self.taken_ns);
-            let rest_ns = took_ns * (100 - self.percent) / self.percent;
-            thread::sleep(Duration::from_nanos(rest_ns));
+            let took = Duration::from_nanos(thread_ns().saturating_sub(self.taken_ns));
+            let pace =
+                Pace { percent: self.percent, burst: Duration::ZERO, longest_rest: Duration::MAX };
+            self.pacer.charge(pace, took, now_ns);
+            thread::sleep(Duration::from_nanos(self.pacer.resumes_ns().saturating_sub(now_ns)));
         }
         self.worked_from_ns = self.clock.ticks_ns();
         self.taken_ns = thread_ns();
