@@ -89,61 +89,31 @@ bitflags! {
         const ALLOW_PAUSED = 1 << 29;
         /// The command runs at once after MULTI.
         const NOT_QUEUED = 1 << 30;
-        /// The command runs the queue of a transaction, so checks apply to the queued commands.
-        const RUNS_QUEUE = 1 << 31;
-        /// The command begins a transaction (MULTI).
-        const BEGINS_QUEUE = 1 << 52;
-        /// The command changes the selected database to its first argument.
-        const SELECTS = 1 << 32;
-        /// The command's output is for a replica, and is not dropped as a reply would be.
-        const SPEAKS_TO_REPLICA = 1 << 33;
-        /// The command's output is for the source of a slot migration, and is not dropped.
-        const SPEAKS_TO_SOURCE = 1 << 34;
-        /// The command sets ASKING for the next one.
-        const SETS_ASKING = 1 << 35;
-        /// The command sets CLIENT CACHING for the next one.
-        const SETS_CACHING = 1 << 36;
-        /// The command fails while writes are refused for a disk error, so that monitors notice.
-        const HEALTH_CHECK = 1 << 37;
-        /// The command replies with the time.
-        const SHOWS_TIME = 1 << 38;
-        /// The command runs on both ends of a migrating slot, whether or not its keys are there.
-        const MOVES_KEYS = 1 << 39;
-        /// The container counts as one command for ACL rules and statistics.
-        const ONE_COMMAND = 1 << 40;
-        /// The directive that enables this protected command is `enable-module-command`.
-        const MANAGES_MODULES = 1 << 41;
         /// Outside a transaction or script, the handler decides whether the command waits for
         /// access to the data.
-        const ADMITS_ITSELF = 1 << 42;
+        const ADMITS_ITSELF = 1 << 31;
         /// The event list records each successful call, as it does for a [`Flags::BARRIER`].
-        const RECORDED = 1 << 43;
+        const RECORDED = 1 << 32;
         /// The command may use other keys that its keys' values refer to, such as a compaction's
         /// target.
-        const COMPANIONS = 1 << 44;
+        const COMPANIONS = 1 << 33;
         /// The command searches the keyspace. Only a few such commands run at a time.
-        const QUERY = 1 << 45;
+        const QUERY = 1 << 34;
         /// The command stores a value from a payload. The other keys that this value refers to are
         /// unknown when the locks are taken.
-        const LOADS_VALUE = 1 << 46;
-        /// Turns replies on or off. Valkey refuses that in a transaction.
-        const SETS_REPLY_MODE = 1 << 47;
+        const LOADS_VALUE = 1 << 35;
         /// A server or session command that changes no data and no setting of the server. The
         /// console runs it without "Allow changes".
-        const INSPECTS = 1 << 48;
+        const INSPECTS = 1 << 36;
         /// The command needs only the number of keys of all shards. Outside a transaction or script, it
         /// gets that number instead of their locks.
-        const COUNTS_KEYS = 1 << 49 | Self::ALL_SHARDS.bits();
+        const COUNTS_KEYS = 1 << 37 | Self::ALL_SHARDS.bits();
         /// The command makes the server a replica or a primary, as REPLICAOF does.
-        const CHANGES_ROLE = 1 << 50;
+        const CHANGES_ROLE = 1 << 38;
         /// The command subscribes or unsubscribes. Its confirmation is a push.
-        const CHANGES_SUBSCRIPTIONS = 1 << 51;
+        const CHANGES_SUBSCRIPTIONS = 1 << 39;
         /// In a cluster, the command concerns all primaries: see [`crate::parts`].
-        const ALL_NODES = 1 << 53;
-        /// The command carries a part of another one (CLUSTER PART).
-        const CARRIES_PART = 1 << 54;
-        /// The command opens a slot or changes its owner (CLUSTER SETSLOT).
-        const MOVES_SLOT = 1 << 55;
+        const ALL_NODES = 1 << 40;
         /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
         /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
@@ -153,6 +123,46 @@ bitflags! {
             | Self::ALL_SHARDS.bits()
             | Self::RUNS_SCRIPT.bits();
     }
+}
+
+/// The commands that the engine must recognize outside their handlers. A property that several commands
+/// can have is one of the [`Flags`] instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Special {
+    /// Any other command.
+    None,
+    /// ASKING, which applies to the next command.
+    Asking,
+    /// CLIENT CACHING, which applies to the next command.
+    ClientCaching,
+    /// CLIENT REPLY, which also acts within EXEC. Valkey refuses it in a transaction.
+    ClientReply,
+    /// CLUSTER PART, which carries a part of another command.
+    ClusterPart,
+    /// CLUSTER SETSLOT, which takes turns with the queries of the whole cluster.
+    ClusterSetslot,
+    /// CLUSTER SYNCSLOTS. Its output is for the source of a slot migration, so it is not dropped.
+    ClusterSyncslots,
+    /// DEBUG, whose subcommands count as one command for ACL rules and statistics.
+    Debug,
+    /// EXEC. A check of it applies to the queued commands.
+    Exec,
+    /// MIGRATE, which runs on both ends of a migrating slot, whether or not its keys are there.
+    Migrate,
+    /// A subcommand of MODULE. If it is protected, `enable-module-command` enables it.
+    Module,
+    /// MULTI.
+    Multi,
+    /// PING. It fails while a disk error refuses writes, so that monitors notice.
+    Ping,
+    /// REPLCONF, which carries the heartbeats and the votes of a group.
+    Replconf,
+    /// SELECT.
+    Select,
+    /// SYNC and PSYNC. Their output is for a replica, so it is not dropped as a reply would be.
+    Sync,
+    /// TIME.
+    Time,
 }
 
 bitflags! {
@@ -424,6 +434,8 @@ pub struct CommandSpec {
     pub arity: i32,
     /// The command flags.
     pub flags: Flags,
+    /// Which command this is, if the engine treats it specially.
+    pub special: Special,
     /// The group in COMMAND DOCS.
     pub group: Group,
     /// ACL categories besides those that follow from flags and group.
@@ -488,6 +500,7 @@ impl CommandSpec {
             name,
             arity,
             flags,
+            special: Special::None,
             group,
             extra: Categories::empty(),
             keys: &[],
@@ -521,6 +534,12 @@ impl CommandSpec {
     /// Adds flags.
     pub const fn with(mut self, flags: Flags) -> Self {
         self.flags = self.flags.union(flags);
+        self
+    }
+
+    /// Marks the command as one that the engine treats specially.
+    pub const fn special(mut self, special: Special) -> Self {
+        self.special = special;
         self
     }
 

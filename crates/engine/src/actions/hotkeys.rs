@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_command::keys::each_key;
-use ochre_command::spec::{Flags, Group, KeyFlags};
+use ochre_command::spec::{Group, KeyFlags, Special};
 use smallvec::SmallVec;
 
 use crate::context::Context;
@@ -21,7 +21,7 @@ impl Moment {
 /// Records a finished command.
 #[cold]
 pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-    if row.spec.flags.contains(Flags::RUNS_QUEUE) || row.spec.group == Group::Scripting {
+    if row.spec.special == Special::Exec || row.spec.group == Group::Scripting {
         return;
     }
 

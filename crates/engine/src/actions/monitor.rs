@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ochre_command::pending::Notice;
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_pubsub::Kind;
 
 use crate::actions::slowlog;
@@ -36,7 +36,7 @@ pub(crate) fn stop(engine: &Engine, session: &mut Session) {
 
 /// Whether MONITOR shows a command after it has run: a transaction after its commands, SELECT with the new database.
 pub(crate) fn is_shown_late(row: &Row) -> bool {
-    row.spec.flags.intersects(Flags::RUNS_QUEUE | Flags::SELECTS)
+    matches!(row.spec.special, Special::Exec | Special::Select)
 }
 
 /// Sends a client's command to all monitors.

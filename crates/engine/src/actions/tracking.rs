@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use ochre_base::memory::Working;
 use ochre_base::recipient::Recipient;
 use ochre_command::pending::Pushes;
-use ochre_command::spec::Flags;
+use ochre_command::spec::Special;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::notify::Reader;
@@ -114,7 +114,7 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
     if let Some(tracking) = &mut cx.session.tracking
         && tracking.caching.is_some()
         && cx.session.multi.is_none()
-        && !row.spec.flags.contains(Flags::SETS_CACHING)
+        && row.spec.special != Special::ClientCaching
     {
         tracking.caching = None;
     }

@@ -25,7 +25,7 @@ use ochre_base::num::parse_i64;
 use ochre_base::slot::slot_of;
 use ochre_cluster::{Handle, View};
 use ochre_command::keys::{each_key, patterns};
-use ochre_command::spec::{Flags, Group, KeyFlags};
+use ochre_command::spec::{Flags, Group, KeyFlags, Special};
 use ochre_command::{Key, ReplyError};
 use ochre_config::Compat;
 use ochre_keyspace::shard::DbIndex;
@@ -167,7 +167,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         return Some(ReplyError::fixed(text).into());
     }
 
-    let is_exec = row.spec.flags.contains(Flags::RUNS_QUEUE);
+    let is_exec = row.spec.special == Special::Exec;
     // The lease is read first, because a renewed one does not hold for an older view.
     let has_lease = handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
@@ -182,7 +182,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
             let args = queued.args();
             let row = cx.engine.registry.row(queued.row);
-            if row.spec.flags.contains(Flags::SELECTS) {
+            if row.spec.special == Special::Select {
                 let index = parse_i64(args[1]).and_then(|index| DbIndex::try_from(index).ok());
                 db = index.filter(|index| *index < cx.worker.runtime.databases).unwrap_or(db);
             }
@@ -220,7 +220,7 @@ fn refused_in_cluster(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Option<&'s
     let error = row.spec.cluster_error?;
     let has_one_database =
         cx.worker.runtime.databases == 1 && cx.worker.runtime.settings.compat != Compat::Valkey9;
-    let is_refused = if row.spec.flags.contains(Flags::SELECTS) {
+    let is_refused = if row.spec.special == Special::Select {
         has_one_database && args[1] != b"0"
     } else if row.spec.databases.may_cross() {
         has_one_database
@@ -280,7 +280,7 @@ fn decide(
     let may_serve = !view.me().is_replica || may_read;
     let is_importing = may_serve && view.importing.contains_key(&slot);
     let is_migrating = may_serve && view.migrating.contains_key(&slot);
-    if row.spec.flags.contains(Flags::MOVES_KEYS) && (is_importing || is_migrating) {
+    if row.spec.special == Special::Migrate && (is_importing || is_migrating) {
         return Ok(());
     }
     // A manager moves one database after the other, and would miss a key that changes databases.
@@ -289,7 +289,7 @@ fn decide(
     }
 
     // Whether the keys of a queued command exist is checked at EXEC.
-    let is_queueing = cx.session.multi.is_some() && !row.spec.flags.contains(Flags::RUNS_QUEUE);
+    let is_queueing = cx.session.multi.is_some() && row.spec.special != Special::Exec;
     if view.is_mine(slot) || (view.is_my_primarys(slot) && may_read) {
         if !is_migrating || !keys.are_keys || is_queueing {
             return Ok(());
@@ -454,7 +454,7 @@ pub(crate) fn refusal_in_script(
 /// Clears ASKING after a command, except inside a transaction.
 #[cold]
 pub(crate) fn end_asking(cx: &mut Context<'_>, row: &Row) {
-    if !row.spec.flags.contains(Flags::SETS_ASKING) && cx.session.multi.is_none() {
+    if row.spec.special != Special::Asking && cx.session.multi.is_none() {
         cx.session.asking = false;
     }
 }

@@ -7,7 +7,7 @@ use ochre_base::compat::Compat;
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, wrong_arity};
-use ochre_command::spec::{Categories, Flags, Group};
+use ochre_command::spec::{Categories, Flags, Group, Special};
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::client_filter::{Filter, describe};
@@ -81,7 +81,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Enables or disables key tracking for the next command.",
         "YES | NO",
     )
-    .with(Flags::SETS_CACHING),
+    .special(Special::ClientCaching),
     sub(
         "getredir",
         2,
@@ -173,12 +173,13 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "reply",
         3,
-        ALWAYS.union(Flags::SETS_REPLY_MODE),
+        ALWAYS,
         reply,
         "3.2.0",
         "Turns the connection's replies on or off, or skips the next one.",
         "ON | OFF | SKIP",
-    ),
+    )
+    .special(Special::ClientReply),
     sub(
         "setinfo",
         4,

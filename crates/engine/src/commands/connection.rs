@@ -4,7 +4,7 @@ use ochre_base::plant;
 use ochre_command::args::is;
 use ochre_command::facts::{Follows, REDACTED, redact_options};
 use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
-use ochre_command::spec::{Databases, Flags, Group};
+use ochre_command::spec::{Databases, Flags, Group, Special};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_pubsub::Kind;
@@ -38,7 +38,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "[message]",
         )
         .with(Flags::INSPECTS)
-        .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED).union(Flags::HEALTH_CHECK))
+        .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED))
+        .special(Special::Ping)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     row("echo", 2, ANYWHERE, echo)
         .docs("1.0.0", "Returns its argument.", "O(1)", "message")
@@ -71,7 +72,8 @@ pub const COMMANDS: &[SessionRow] = &[
     row("select", 2, ANYWHERE.union(Flags::ALLOW_BUSY), select)
         .docs("1.0.0", "Switches the connection to another database.", "O(1)", "index")
         .with(Flags::INSPECTS)
-        .with(Flags::SELECTS.union(Flags::IN_STREAM))
+        .with(Flags::IN_STREAM)
+        .special(Special::Select)
         .databases(Databases::Arguments)
         .cluster_error("ERR SELECT is not allowed in cluster mode"),
     row("quit", -1, BEFORE_AUTH, quit)

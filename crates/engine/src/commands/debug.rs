@@ -7,7 +7,7 @@ use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::is;
 use ochre_command::outcome::{NO_SUCH_KEY, NOT_INTEGER, SYNTAX};
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
 use ochre_keyspace::lock::Locked;
@@ -268,7 +268,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub("structsize", 2, NONE, structsize, "Returns the sizes of internal structures.", ""),
     ],
 )
-.with(Flags::ONE_COMMAND)];
+.special(Special::Debug)];
 
 /// Accepts and ignores a DEBUG subcommand for internals that Ochre does not have.
 fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

@@ -5,7 +5,7 @@
 //! default, and with enable-module-command they fail as they do for a library that cannot be
 //! loaded. Source: documentation of MODULE of Redis 7.2; texts as redis-server 7.0.15.
 
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
@@ -15,8 +15,7 @@ use crate::report::built_in_modules;
 use crate::state::registry::Row;
 
 const LISTS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
-const LOADS: Flags =
-    LISTS.union(Flags::NO_ASYNC_LOADING).union(Flags::PROTECTED).union(Flags::MANAGES_MODULES);
+const LOADS: Flags = LISTS.union(Flags::NO_ASYNC_LOADING).union(Flags::PROTECTED);
 
 const fn sub(
     name: &'static str,
@@ -27,7 +26,9 @@ const fn sub(
     summary: &'static str,
     syntax: &'static str,
 ) -> SessionRow {
-    SessionRow::new(name, arity, flags, Group::Server, run).docs(since, summary, "O(1)", syntax)
+    SessionRow::new(name, arity, flags, Group::Server, run)
+        .special(Special::Module)
+        .docs(since, summary, "O(1)", syntax)
 }
 
 /// Specs of the commands in this file.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::shutdown::{self, ShutdownStatus};
@@ -22,7 +22,7 @@ const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).u
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
         .with(Flags::INSPECTS)
-        .with(Flags::SHOWS_TIME)
+        .special(Special::Time)
         .docs("2.6.0", "Returns the server's Unix time, as seconds and microseconds.", "O(1)", "")
         .tips(&["nondeterministic_output"]),
     SessionRow::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Group::Server, lolwut).docs(

@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_base::token::{self, Phase};
-use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec, Special};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Key;
@@ -41,10 +41,12 @@ const FAST: Flags = FLAGS.union(Flags::FAST);
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("multi", 1, FAST, Group::Transactions, multi)
-        .with(Flags::BEGINS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
+        .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
+        .special(Special::Multi)
         .docs("1.2.0", "Starts a transaction. Commands are queued until EXEC.", "O(1)", ""),
     SessionRow::retryable("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
-        .with(Flags::RUNS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
+        .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
+        .special(Special::Exec)
         .docs(
             "1.2.0",
             "Runs the queued commands of the transaction atomically.",
@@ -235,7 +237,7 @@ fn run_queue(
     }
 
     let start = cx.out.end();
-    locked = run_all(cx, locked, &commands, flags);
+    locked = run_all(cx, locked, &commands);
     if cx.worker.is_abandoned {
         cx.out.retract(start);
         return Ok(());
@@ -265,12 +267,11 @@ enum Shortage {
     ReplyLost,
 }
 
-/// Runs the queued commands, and writes the array of their replies. `flags` are those of all commands.
+/// Runs the queued commands, and writes the array of their replies.
 fn run_all(
     cx: &mut Context<'_>,
     mut locked: Locked<'static>,
     commands: &[Command<'_>],
-    flags: Flags,
 ) -> Locked<'static> {
     const NOT_RUN: ReplyError = ReplyError::fixed(
         "ERR not enough memory for an earlier command of the transaction, so this one has not run",
@@ -279,7 +280,7 @@ fn run_all(
     cx.reply().array(commands.len());
 
     // As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
-    let sets_reply_mode = flags.contains(Flags::SETS_REPLY_MODE);
+    let sets_reply_mode = commands.iter().any(|it| it.row.spec.special == Special::ClientReply);
     let retract_if_silent = |cx: &mut Context<'_>, from| {
         if sets_reply_mode && matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip) {
             cx.out.retract(from);

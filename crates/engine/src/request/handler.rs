@@ -5,7 +5,7 @@ use ochre_command::ctx::Block;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
 use ochre_command::outcome::OVER_BUDGET;
-use ochre_command::spec::{Flags, KeyFlags};
+use ochre_command::spec::{Flags, KeyFlags, Special};
 use ochre_command::{Ctx, Key, ReplyError, Result};
 use ochre_keyspace::lock::Locked;
 use ochre_resp::Reply;
@@ -153,7 +153,8 @@ pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Ha
     let result = table::handler(cx.engine.registry, row).call(cx, args, row);
     // A transaction can repeat a long report, such as INFO, until the memory is full.
     let is_report = cx.out.end().saturating_sub(start) > REPORT_BYTES
-        && !row.spec.flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE);
+        && !row.spec.flags.contains(Flags::RUNS_SCRIPT)
+        && row.spec.special != Special::Exec;
     let is_too_much = is_report && cx.held.is_some() && !token::has_room(0);
     let result = if is_too_much { Err(OVER_BUDGET.into()) } else { result };
     match result {

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use ochre_base::trace::{self, Trace};
 use ochre_command::ReplyError;
 use ochre_command::outcome::SYNTAX;
-use ochre_command::spec::Flags;
+use ochre_command::spec::{Flags, Special};
 use ochre_config::snapshot::PropagationError;
 use ochre_families::dump::{BAD_FOOTER, BAD_VALUE};
 use ochre_replication::group::Machine;
@@ -65,7 +65,7 @@ fn stops(row: Option<&Row>, refused: bool, error: &ReplyError) -> bool {
 }
 
 fn selects(row: Option<&Row>) -> bool {
-    row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS))
+    row.is_some_and(|row| row.spec.special == Special::Select)
 }
 
 /// Records the error of a replicated or replayed command. `refused` means that the command did not
@@ -110,7 +110,8 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     }
 
     let is_write = is_membership
-        || row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS));
+        || row.is_none_or(|row| row.spec.flags.contains(Flags::WRITE))
+        || selects(row);
     // A writable replica's own clients may have caused a command to fail.
     let is_lost = is_write && (refused || settings.replica.read_only || engine.group.is_on());
     let divergence = || Divergence { offset: engine.log.end(), reason: line };

@@ -3,7 +3,7 @@
 use ochre_base::memory::Working;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::lock::Locked;
@@ -133,7 +133,7 @@ fn attempt<'a>(
 /// Passes a command on all nodes to a coordinator thread, or runs a part of one.
 #[cold]
 fn run_in_cluster(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result<Step, Retry> {
-    if row.spec.flags.contains(Flags::CARRIES_PART) {
+    if row.spec.special == Special::ClusterPart {
         return match gather::part::serve(cx, row, args) {
             Ok(step) => Ok(step),
             Err(HandlerError::Reply(error)) => stop(cx, Some(row), args, error.into()),
@@ -269,7 +269,7 @@ fn run_session(
     }
 
     let flags = row.spec.flags;
-    if flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE) {
+    if flags.contains(Flags::RUNS_SCRIPT) || row.spec.special == Special::Exec {
         // CLIENT LIST and the ACL log show the command while it runs.
         cx.session.info.last_row.store(row.id + 1, std::sync::atomic::Ordering::Relaxed);
     }
@@ -315,7 +315,7 @@ fn run_session(
 /// Whether a session command needs this worker's buffered counts in the shared statistics.
 fn may_read_statistics(cx: &Context<'_>, row: &Row) -> bool {
     match row.spec.group {
-        _ if row.spec.flags.contains(Flags::RUNS_QUEUE) => {
+        _ if row.spec.special == Special::Exec => {
             let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
             queue.any(|queued| matches!(cx.engine.registry.row(queued.row).run, Run::Server))
         }
@@ -447,7 +447,7 @@ pub(crate) fn reply_max(worker: &Worker, session: &Session) -> usize {
 
 fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
     if let Some(multi) = &mut cx.session.multi {
-        if row.spec.flags.contains(Flags::SELECTS) {
+        if row.spec.special == Special::Select {
             let db = args.get(1).and_then(|arg| parse_i64(arg)?.try_into().ok());
             multi.db = db.filter(|db| *db < cx.worker.runtime.databases).or(multi.db);
         }
@@ -468,7 +468,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
         replayed::note(cx, row, true, error);
     }
 
-    if row.is_some_and(|row| row.spec.flags.contains(Flags::RUNS_QUEUE)) {
+    if row.is_some_and(|row| row.spec.special == Special::Exec) {
         if error.is_redirection() {
             // Clients look for the error code, and send the transaction to the other node.
             transaction::end(cx);
@@ -509,7 +509,7 @@ pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
 fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     if cx.session.replica.is_some()
         && cx.out.end() > start
-        && !row.is_some_and(|row| row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA))
+        && !row.is_some_and(|row| row.spec.special == Special::Sync)
     {
         drop_replica(cx, row.map_or("?", |row| &row.full_name), start);
         return;
@@ -517,7 +517,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
 
     if let Some(import) = cx.session.import.clone() {
         // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
-        if row.is_none_or(|row| !row.spec.flags.contains(Flags::SPEAKS_TO_SOURCE)) {
+        if row.is_none_or(|row| row.spec.special != Special::ClusterSyncslots) {
             let reply = cx.out.line_at(start);
             let why = reply
                 .strip_prefix(b"-")

@@ -10,7 +10,7 @@ use ochre_base::memory::Working;
 use ochre_base::token::Budget;
 use ochre_command::Key;
 use ochre_command::module::Work;
-use ochre_command::spec::Flags;
+use ochre_command::spec::{CommandSpec, Flags, Special};
 use ochre_keyspace::lazyfree::LazyFree;
 
 use crate::context::Context;
@@ -35,18 +35,27 @@ const PROMPT_MS: i64 = 100;
 const EXPIRY_PAUSE_MS: i64 = 1000;
 /// Maximum number of background threads. More would contend for an index's lock.
 const THREADS_MAX: usize = 8;
-/// The commands that a query's hold delays.
-const MOVES: Flags = Flags::MOVES_KEYS.union(Flags::MOVES_SLOT);
 
 /// Whether [`admit`] must see this command.
 #[inline(always)]
 pub(crate) fn needs_admission(cx: &Context<'_>, row: &Row) -> bool {
     let services = &cx.engine.services;
+    if services.is_behind.load(Relaxed) {
+        return true;
+    }
+
     let flags = row.spec.flags;
-    let always = Flags::QUERY | Flags::ALL_NODES | Flags::CARRIES_PART | MOVES;
-    let may_be = flags.intersects(always | Flags::RUNS_QUEUE | Flags::RUNS_SCRIPT);
-    services.is_behind.load(Relaxed)
-        || may_be && (flags.intersects(always) || services.is_building())
+    let always = Flags::QUERY | Flags::ALL_NODES;
+    match row.spec.special {
+        Special::None if flags.intersects(always | Flags::RUNS_SCRIPT) => {
+            flags.intersects(always) || services.is_building()
+        }
+        Special::None => false,
+        Special::Exec => services.is_building(),
+        special => {
+            matches!(special, Special::ClusterPart | Special::ClusterSetslot | Special::Migrate)
+        }
+    }
 }
 
 /// The decision of the services about a command.
@@ -101,14 +110,13 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
 /// The verdict on a command that concerns other nodes; `None` for any other.
 fn admit_in_cluster(cx: &mut Context<'_>, row: &Row) -> Option<Verdict> {
     let cluster = &cx.engine.cluster;
-    let flags = row.spec.flags;
+    let CommandSpec { flags, special, .. } = row.spec;
     if !cluster.is_on() || cx.worker.runs_part() || cx.session.import.is_some() {
         return None;
     }
-    if !flags.intersects(MOVES) {
-        return flags
-            .intersects(Flags::ALL_NODES | Flags::CARRIES_PART)
-            .then_some(Verdict::InCluster);
+    if !matches!(special, Special::Migrate | Special::ClusterSetslot) {
+        let is_shared = flags.contains(Flags::ALL_NODES) || special == Special::ClusterPart;
+        return is_shared.then_some(Verdict::InCluster);
     }
 
     let Some(_permit) = cluster.move_gate.try_move(cx.worker.now.steady_ms) else {
@@ -126,7 +134,7 @@ fn any_command(
     test: impl Fn(&Row, &[&[u8]]) -> bool,
 ) -> bool {
     match &cx.session.multi {
-        Some(multi) if row.spec.flags.contains(Flags::RUNS_QUEUE) => multi
+        Some(multi) if row.spec.special == Special::Exec => multi
             .queue
             .iter()
             .any(|queued| test(cx.engine.registry.row(queued.row), &queued.args())),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ochre_acl::commands::RowId;
 use ochre_acl::file::LineError;
 use ochre_acl::{Commands, Context, Log, Reason, Users};
-use ochre_command::spec::{Categories, Flags};
+use ochre_command::spec::{Categories, Special};
 use ochre_config::{Compat, Settings};
 use ochre_os::sync::{Mutex, MutexGuard};
 
@@ -51,7 +51,7 @@ impl Commands for Registry {
 /// Whether ACL rules treat this container as one command, with its subcommands as plain first
 /// arguments.
 pub(crate) fn is_one_command(row: &Row) -> bool {
-    row.spec.flags.contains(Flags::ONE_COMMAND)
+    row.spec.special == Special::Debug
 }
 
 /// Whether a command table entry is invisible to ACL rules.

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags};
+use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, Special};
 
 /// A command's index in the command table and in the statistics.
 pub type RowId = u16;
@@ -173,7 +173,7 @@ impl Registry {
         };
 
         let counts_as = match parent {
-            Some(parent) if self.row(parent).spec.flags.contains(Flags::ONE_COMMAND) => parent,
+            Some(parent) if self.row(parent).spec.special == Special::Debug => parent,
             _ => id,
         };
         let subcommands = Vec::new();

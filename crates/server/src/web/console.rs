@@ -18,7 +18,7 @@
 use std::sync::Arc;
 
 use ochre_acl::User;
-use ochre_command::spec::Flags;
+use ochre_command::spec::{Flags, Special};
 use ochre_config::snapshot::WebPort;
 use ochre_config::table::TABLE;
 use ochre_console::assets;
@@ -34,9 +34,12 @@ use super::{Answer, Peer, Site, Unprotected};
 use crate::process::reason;
 use crate::sockets::guest::{Entrance, Guest};
 
-/// Flags of the commands that the console refuses. They would change the connection's user, or turn
-/// it into a link between servers.
-const NEVER: Flags = Flags::NO_AUTH.union(Flags::SPEAKS_TO_REPLICA).union(Flags::SPEAKS_TO_SOURCE);
+/// Whether the console refuses a command, because it would change the connection's user, or turn the
+/// connection into a link between servers.
+fn is_refused(row: &Row) -> bool {
+    row.spec.flags.contains(Flags::NO_AUTH)
+        || matches!(row.spec.special, Special::Sync | Special::ClusterSyncslots)
+}
 
 /// The site of `console-port`.
 #[derive(Debug)]
@@ -192,7 +195,7 @@ fn screen(engine: &Engine, body: &[u8], may_change: bool) -> Result<Vec<u8>, Res
         let args = Vec::from_iter(command.iter().map(Vec::as_slice));
         if let Some(row) = engine.registry.resolve_called(&args) {
             let name = row.full_name.replace('|', " ").to_uppercase();
-            if row.spec.flags.intersects(NEVER) {
+            if is_refused(row) {
                 return Err(Response::text(
                     403,
                     &format!("{name} is not available in the console."),
@@ -246,10 +249,14 @@ mod tests {
 
     #[test]
     fn inspection_commands_have_no_write_flags() {
-        let changes = Flags::WRITE | Flags::MAY_REPLICATE | Flags::BARRIER | NEVER;
+        let changes = Flags::WRITE | Flags::MAY_REPLICATE | Flags::BARRIER;
         for row in ochre_engine::commands::table::standard().rows() {
             if row.spec.flags.contains(Flags::INSPECTS) {
-                assert!(!row.spec.flags.intersects(changes), "{}", row.full_name);
+                assert!(
+                    !row.spec.flags.intersects(changes) && !is_refused(row),
+                    "{}",
+                    row.full_name
+                );
             }
         }
     }

@@ -18,7 +18,9 @@ use ochre_cluster::view::Listing;
 use ochre_cluster::{Answer, Order, View};
 use ochre_command::args::is;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
-use ochre_command::spec::{Categories, Databases, Flags, FoundKeys, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Categories, Databases, Flags, FoundKeys, Group, KeyFlags, KeySpec, Special,
+};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::shard::Shard;
@@ -96,7 +98,7 @@ pub const COMMANDS: &[SessionRow] = &[
         asking,
         "Allows the next command to access an importing slot, after an ASK redirection.",
     )
-    .with(Flags::SETS_ASKING),
+    .special(Special::Asking),
     SessionRow::new(
         "clusterscan",
         -2,
@@ -222,11 +224,11 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "part",
         -5,
-        MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT).union(Flags::CARRIES_PART),
+        MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
         "",
         "Computes this node's part of a query for another node. For internal use.",
         "protocol node-id message [argument ...]",
-    ),
+    ).special(Special::ClusterPart),
     sub(
         "rebalance",
         -2,
@@ -273,11 +275,11 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "setslot",
         -4,
-        MANAGES.union(Flags::MAY_REPLICATE).union(Flags::MOVES_SLOT),
+        MANAGES.union(Flags::MAY_REPLICATE),
         "3.0.0",
         "Assigns a hash slot to a node, or sets its migration state.",
         "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
-    ).with(Flags::IN_STREAM),
+    ).with(Flags::IN_STREAM).special(Special::ClusterSetslot),
     sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "").with(Flags::INSPECTS)
         .tips(CHANGES),
     sub(
@@ -306,7 +308,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "Coordinates an atomic slot migration between nodes. For internal use.",
         "subcommand [argument ...]",
-    ).databases(Databases::All).with(Flags::IN_STREAM.union(Flags::SPEAKS_TO_SOURCE)),
+    ).databases(Databases::All).with(Flags::IN_STREAM).special(Special::ClusterSyncslots),
     sub("slots", 2, ANY_TIME, "3.0.0", "Lists the slot ranges, and the nodes that serve each.", "").with(Flags::INSPECTS)
         .tips(CHANGES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`"),

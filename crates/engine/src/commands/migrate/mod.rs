@@ -35,7 +35,9 @@ use std::time::Duration;
 use ochre_command::args::{Cursor, int};
 use ochre_command::facts::{Follows, redact_options};
 use ochre_command::outcome::SYNTAX;
-use ochre_command::spec::{Begin, Categories, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Begin, Categories, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec, Special,
+};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_families::dump::Form;
 
@@ -69,7 +71,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::retryable(
     Group::Generic,
     migrate,
 )
-.with(Flags::MOVES_KEYS)
+.special(Special::Migrate)
 .find_keys(keys_to_migrate)
 .redact(|args| {
     let keys = ("keys", Follows::Values(usize::MAX));

@@ -13,7 +13,7 @@ pub(super) mod group;
 mod primary;
 mod replica;
 
-use ochre_command::spec::{Categories, Flags, Group};
+use ochre_command::spec::{Categories, Flags, Group, Special};
 
 use crate::commands::table::SessionRow;
 use crate::context::SessionFn;
@@ -63,7 +63,7 @@ pub const COMMANDS: &[SessionRow] = &[
         "Requests a snapshot, followed by the replication stream. Replicas use it.",
         "",
     )
-    .with(Flags::SPEAKS_TO_REPLICA),
+    .special(Special::Sync),
     row(
         "psync",
         -3,
@@ -73,7 +73,7 @@ pub const COMMANDS: &[SessionRow] = &[
         "Requests a partial or full resynchronization. Replicas use it.",
         "replicationid offset",
     )
-    .with(Flags::SPEAKS_TO_REPLICA),
+    .special(Special::Sync),
     row(
         "replconf",
         -1,
@@ -83,7 +83,8 @@ pub const COMMANDS: &[SessionRow] = &[
         "Exchanges replication settings and acknowledgements. For internal use.",
         "",
     )
-    .with(Flags::IN_STREAM),
+    .with(Flags::IN_STREAM)
+    .special(Special::Replconf),
     waits(
         "wait",
         3,

@@ -6,7 +6,7 @@
 use ochre_base::plant;
 use ochre_command::ReplyError;
 use ochre_command::outcome::{unknown_subcommand, wrong_arity};
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 use ochre_config::{Compat, Settings};
 use ochre_script::wording;
 
@@ -156,7 +156,7 @@ pub(super) fn protected(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 /// Applies `enable-debug-command` and `enable-module-command`.
 fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
     let settings = &cx.worker.runtime.settings;
-    let (name, option, guard) = if row.spec.flags.contains(Flags::MANAGES_MODULES) {
+    let (name, option, guard) = if row.spec.special == Special::Module {
         ("MODULE", "enable-module-command", settings.module_command)
     } else {
         ("DEBUG", "enable-debug-command", settings.debug_command)
@@ -298,9 +298,8 @@ pub(super) fn too_few_replicas(cx: &mut Context<'_>, request: &Request<'_>) -> V
 }
 
 pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    let is_probe = request.row.spec.flags.contains(Flags::HEALTH_CHECK)
-        && request.script.is_none()
-        && !cx.worker.follows;
+    let is_probe =
+        request.row.spec.special == Special::Ping && request.script.is_none() && !cx.worker.follows;
     let needs_disk = is_probe || starts_writing(cx, request);
     if needs_disk && let Some(error) = disk_error(cx.engine, &cx.runtime().settings) {
         return Err(error.into());
@@ -384,8 +383,8 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         None => MASTER_DOWN,
     };
     // A new primary of the group copies data just when the old one is gone.
-    let is_copy = cx.session.replconf_options.is_catching_up
-        && request.row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA);
+    let is_copy =
+        cx.session.replconf_options.is_catching_up && request.row.spec.special == Special::Sync;
     refuse_if(
         is_stale(cx) && !is_copy && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
         error,
@@ -430,11 +429,10 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if request.row.spec.flags.contains(Flags::NOT_QUEUED) {
         return Ok(());
     }
-    let refused = match cx.worker.runtime.settings.compat {
-        Compat::Valkey9 => Flags::NO_MULTI | Flags::SETS_REPLY_MODE,
-        _ => Flags::NO_MULTI,
-    };
-    if cx.worker.is_replaying() || !request.row.spec.flags.intersects(refused) {
+    let is_refused = request.row.spec.flags.contains(Flags::NO_MULTI)
+        || (request.row.spec.special == Special::ClientReply
+            && cx.worker.runtime.settings.compat == Compat::Valkey9);
+    if cx.worker.is_replaying() || !is_refused {
         return Err(Stop::Queue);
     }
     refuse(match cx.worker.runtime.settings.compat {
@@ -467,8 +465,8 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Pause::Write => cx.worker.is_replaying() || may_write(cx, request.row, request.args),
         Pause::All => true,
     };
-    let is_heartbeat = cx.session.info.has_flag(FLAG_GROUP_LINK)
-        && request.row.spec.flags.contains(Flags::ALLOW_BUSY | Flags::IN_STREAM);
+    let is_heartbeat =
+        cx.session.info.has_flag(FLAG_GROUP_LINK) && request.row.spec.special == Special::Replconf;
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
     let is_exempt = cx.session.replica.is_some()
         || is_heartbeat
@@ -523,7 +521,7 @@ pub(super) fn any_command(
     let test = |row: &Row, first: Option<&[u8]>| {
         test(row, first.filter(|_| row.spec.group == Group::Scripting))
     };
-    if !row.spec.flags.contains(Flags::RUNS_QUEUE) {
+    if row.spec.special != Special::Exec {
         return test(row, args.get(1).copied());
     }
     let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use ochre_acl::HELLO_CHANNEL;
 use ochre_command::ReplyError;
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Flags, Group, Special};
 
 use super::checks::{any_command, may_write, refuse_if};
 use super::{Request, Stop, Verdict};
@@ -105,9 +105,8 @@ pub(super) fn unproven(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         return Ok(());
     }
 
-    let flags = request.row.spec.flags;
-    let is_greeting = flags.intersects(Flags::NO_AUTH | Flags::HEALTH_CHECK)
-        || flags.contains(Flags::ADMIN | Flags::ALLOW_BUSY | Flags::IN_STREAM)
+    let is_greeting = request.row.spec.flags.contains(Flags::NO_AUTH)
+        || matches!(request.row.spec.special, Special::Ping | Special::Replconf)
         || (request.row.spec.group == Group::Connection
             && request
                 .args
@@ -177,7 +176,7 @@ fn other_command(cx: &mut Context<'_>, row: &Row) -> Verdict {
         return Err(Stop::Close);
     }
     cx.worker.is_output_held = cx.session.held.is_active();
-    let looks_down = row.spec.flags.contains(Flags::HEALTH_CHECK)
+    let looks_down = row.spec.special == Special::Ping
         && !cx.worker.has_lease
         && is_sentinel(cx)
         && group::with(cx.engine, |machine| machine.is_cut_off());

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
-use ochre_command::spec::{Flags, Group, KeyFlags};
+use ochre_command::spec::{Flags, Group, KeyFlags, Special};
 
 use super::Stop;
 use super::checks::{disk_error, may_write};
@@ -93,7 +93,7 @@ pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     let waits = |row: &Row, args: &[&[u8]]| {
         if writes { names_held(&held, now_ms, row, args) } else { names_granted(&held, row, args) }
     };
-    if !row.spec.flags.contains(Flags::RUNS_QUEUE) {
+    if row.spec.special != Special::Exec {
         return waits(row, args);
     }
     let queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);

@@ -14,7 +14,7 @@ use std::ops::Range;
 use ochre_base::key_hasher::KeyHasher;
 use ochre_base::num::parse_i64;
 use ochre_command::Key;
-use ochre_command::spec::Flags;
+use ochre_command::spec::{Flags, Special};
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::{ArgRange, Args, short_command};
 use ochre_resp::{Limits, Parsed, Parser};
@@ -165,7 +165,7 @@ impl Scanner {
             fits_lane &= row.is_some_and(|row| self.add_command(&mut record, row, &args));
             fits_lane &= self.at - start <= WINDOW_BYTES;
 
-            let selects = row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS));
+            let selects = row.is_some_and(|row| row.spec.special == Special::Select);
             if !fits_lane || !(self.is_in_transaction || selects) {
                 record.range = start..self.at;
                 fits_lane &= record.key.is_some();
@@ -208,17 +208,16 @@ impl Scanner {
                 && self.add_keys(record, row, args);
         }
 
-        if flags.contains(Flags::SELECTS) {
-            let db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
-            record.db = db.filter(|db| *db < self.databases);
-            record.db.is_some() && record.commands == 1
-        } else if flags.contains(Flags::BEGINS_QUEUE) {
-            !std::mem::replace(&mut self.is_in_transaction, true)
-        } else if flags.contains(Flags::RUNS_QUEUE) {
-            std::mem::take(&mut self.is_in_transaction)
-        } else {
+        match row.spec.special {
+            Special::Select => {
+                let db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
+                record.db = db.filter(|db| *db < self.databases);
+                record.db.is_some() && record.commands == 1
+            }
+            Special::Multi => !std::mem::replace(&mut self.is_in_transaction, true),
+            Special::Exec => std::mem::take(&mut self.is_in_transaction),
             // The scripts of locks and queues often publish a message beside their writes.
-            flags.contains(Flags::PUBSUB | Flags::MAY_REPLICATE)
+            _ => flags.contains(Flags::PUBSUB | Flags::MAY_REPLICATE),
         }
     }
 

@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
 use ochre_base::token::{self, Phase, Stop, Watched};
-use ochre_command::spec::Flags;
+use ochre_command::spec::{Flags, Special};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::{Locked, ShardId};
@@ -442,7 +442,7 @@ impl Running {
         self.session.protocol = protocol;
         let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
         let now = self.worker.now;
-        if row.spec.flags.contains(Flags::SHOWS_TIME) {
+        if row.spec.special == Special::Time {
             self.time_calls += 1;
             if self.sees_time_pass() {
                 self.worker.now = self.engine.host.now();
