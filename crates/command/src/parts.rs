@@ -99,6 +99,9 @@ pub trait Cluster: Send + Debug {
 
     /// The request of the node that has forwarded this command, if one has.
     fn forwarded(&self) -> Option<&[u8]>;
+
+    /// Whether a call has failed because a node is still building its index: see [`Call::needs_index`].
+    fn awaits_index(&self) -> bool;
 }
 
 /// The cluster as this node sees it.

@@ -23,8 +23,7 @@ use super::message::{Forward, Hold, Holding, Layout, Outcome, Request, Run};
 use crate::engine::Engine;
 use crate::state::coordinators::Job;
 
-/// The error after which the command waits, and runs again. No client gets it.
-pub(super) const BUILDING: ReplyError = ReplyError::fixed("TRYAGAIN The index is being built");
+const BUILDING: ReplyError = ReplyError::fixed("TRYAGAIN The index is being built");
 const MOVING: ReplyError =
     ReplyError::fixed("TRYAGAIN The nodes do not agree on the owner of each slot yet");
 
@@ -48,6 +47,7 @@ pub(super) struct Coordinator {
     /// The targets of open slots, which may own none, and the slots that any node imports.
     targets: BTreeSet<NodeId>,
     imported: BTreeSet<u16>,
+    awaits_index: bool,
 }
 
 impl Drop for Coordinator {
@@ -97,6 +97,10 @@ impl Cluster for Coordinator {
         outcomes.into_iter().map(answer).collect()
     }
 
+    fn awaits_index(&self) -> bool {
+        self.awaits_index
+    }
+
     fn forward(&mut self, node: &str, call: Call<'_>) -> Result<Vec<u8>> {
         if self.forwarded.is_some() {
             return Err(MOVING);
@@ -126,6 +130,7 @@ impl Coordinator {
             held: BTreeSet::new(),
             targets: BTreeSet::new(),
             imported: BTreeSet::new(),
+            awaits_index: false,
         }
     }
 
@@ -193,7 +198,10 @@ impl Coordinator {
                     answers.push(answer);
                 }
                 Outcome::Moving(layout) => self.note_open_slots(&layout)?,
-                Outcome::Building => return Err(BUILDING),
+                Outcome::Building => {
+                    self.awaits_index = true;
+                    return Err(BUILDING);
+                }
             }
         }
 

@@ -15,7 +15,7 @@ use ochre_command::{ReplyError, Result};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Protocol};
 
-use super::rounds::{BUILDING, Coordinator};
+use super::rounds::Coordinator;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
@@ -142,10 +142,15 @@ fn work(engine: &'static Engine, pool: &Pool) {
         worker.begin_iteration(engine, engine.host.now());
         worker.work.role = Role::Coordinator(Box::new(Coordinator::new(engine, &job)));
         let result = run(engine, &mut worker, &job);
+        let awaits_index = matches!(&worker.work.role, Role::Coordinator(it) if it.awaits_index());
 
         // This ends the holds, and frees the connections for the client's next command.
         worker.work.role = Role::Alone;
-        finish(engine, job, result);
+        if awaits_index && result.is_err() && job.client.is_some() {
+            engine.cluster.coordinators.postponed.lock().push(job);
+        } else {
+            finish(engine, job, result);
+        }
     }
 }
 
@@ -200,7 +205,6 @@ fn finish(engine: &Engine, job: Job, result: Result<Output>) {
 
     let mut reply = Output::default();
     match result {
-        Err(error) if error == BUILDING => return state.postponed.lock().push(job),
         Err(error) => reply.reply(job.protocol).error(error.0.as_bytes()),
         Ok(out) => reply = out,
     }

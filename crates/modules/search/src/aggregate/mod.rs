@@ -31,7 +31,7 @@ use self::reduce::{Reducer, State};
 use crate::commands::options::{self, allow_timeout};
 use crate::commands::results;
 use crate::hits::{CHUNK, Request};
-use crate::parts;
+use crate::parts::{self, Asked};
 use crate::query::profile::Profile;
 use crate::query::run::{Found, Hit, Matched, Page, Stored, Warning};
 use crate::schema::Selector;
@@ -256,8 +256,14 @@ impl Pipeline {
     }
 
     /// Runs the query. With `counts`, the total includes the results behind a LIMIT. A pipeline that
-    /// `is_paged` has a time limit for each page, so none of its steps runs yet.
-    pub(crate) fn find(&mut self, ctx: &mut Ctx<'_>, counts: bool, is_paged: bool) -> Result {
+    /// `is_paged` has a time limit for each page, so none of its steps runs yet. A part breaks off, because
+    /// it has answered.
+    pub(crate) fn find(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        counts: bool,
+        is_paged: bool,
+    ) -> Result<ControlFlow<()>> {
         self.request.wanted.counts = counts;
         if let Some((_, near)) = &self.request.query.knn {
             self.request.wanted.order = near.yields.map(|at| (Stored::Distance(at), false));
@@ -271,14 +277,17 @@ impl Pipeline {
         }
 
         let parts = match parts::ask(ctx, &mut [&mut self.request])? {
-            Some(parts) => parts,
-            None => {
+            Asked::Merge(parts) => Some(parts),
+            Asked::Answered => None,
+            Asked::Compute => {
                 let found = self.find_here(ctx, !is_paged && !self.request.needs_merge())?;
-                parts::answer(ctx, found)?
+                parts::answer(ctx, found)
             }
         };
+        let Some(parts) = parts else { return Ok(ControlFlow::Break(())) };
+
         self.begin(self.request.merge(ctx, parts, None));
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Runs the query on this node. With `may_stream`, rows that need no document enter the steps at once.

@@ -8,6 +8,7 @@
 //! slot loses no row.
 
 use std::collections::HashMap;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use ochre_command::parts::Role;
 use ochre_command::wire::MALFORMED;
@@ -15,7 +16,7 @@ use ochre_command::{Ctx, Data, Result, wire_struct};
 
 use super::reduce::State;
 use super::{Pipeline, Row, Step};
-use crate::parts;
+use crate::parts::{self, Asked};
 use crate::query::run::{Found, Hit};
 use crate::value::Value;
 
@@ -54,9 +55,12 @@ impl Pipeline {
             && (!is_paged || self.meets_in_any_order())
     }
 
-    pub(super) fn find_split(&mut self, ctx: &mut Ctx<'_>) -> Result {
-        if let Some(parts) = parts::ask(ctx, &mut [&mut self.request])? {
-            return self.merge(parts);
+    /// Runs the query of a split pipeline. A part breaks off, because it has answered.
+    pub(super) fn find_split(&mut self, ctx: &mut Ctx<'_>) -> Result<ControlFlow<()>> {
+        match parts::ask(ctx, &mut [&mut self.request])? {
+            Asked::Merge(parts) => return self.merge(parts).map(Continue),
+            Asked::Answered => return Ok(Break(())),
+            Asked::Compute => {}
         }
 
         self.is_part = true;
@@ -81,7 +85,8 @@ impl Pipeline {
                 _ => Vec::new(),
             },
         };
-        parts::answer(ctx, partial).map(drop)
+        parts::answer(ctx, partial);
+        Ok(Break(()))
     }
 
     fn merge(&mut self, parts: Vec<Partial>) -> Result {
@@ -132,15 +137,16 @@ impl Pipeline {
         Ok(hits.iter().filter_map(|hit| rows.remove(&hit.key)).collect())
     }
 
-    /// Answers a coordinator's [`Pipeline::read_from_owners`], if that is this part's request.
-    pub(crate) fn read_if_asked(&mut self, ctx: &mut Ctx<'_>) -> Result {
-        let Some(hits) = parts::to_read(ctx)? else { return Ok(()) };
+    /// Answers a coordinator's [`Pipeline::read_from_owners`], and breaks off, if that is this part's request.
+    pub(crate) fn read_if_asked(&mut self, ctx: &mut Ctx<'_>) -> Result<ControlFlow<()>> {
+        let Some(hits) = parts::to_read(ctx)? else { return Ok(Continue(())) };
         self.is_part = true;
 
         let selectors = (!self.loads_all).then_some(&self.loaded[..]);
         let documents = self.request.read(&mut ctx.data, hits, selectors).into_iter();
         let rows: Vec<Row> =
             documents.map(|(hit, source)| self.row(hit, Some(&source))).collect::<Result<_>>()?;
-        parts::answer(ctx, rows).map(drop)
+        parts::answer(ctx, rows);
+        Ok(Break(()))
     }
 }

@@ -45,12 +45,13 @@ fn node_tag(id: &str) -> Option<u64> {
     u64::from_str_radix(id.get(..6)?, 16).ok()
 }
 
-/// Parses the query in argument `at` with its steps, and finds its matches.
+/// Parses the query in argument `at` with its steps, and finds its matches. A part gets `None`, because it
+/// has answered.
 fn begin(
     ctx: &mut Ctx<'_>,
     at: usize,
     profiled_since_ns: Option<u64>,
-) -> Result<(Pipeline, Option<Paging>)> {
+) -> Result<Option<(Pipeline, Option<Paging>)>> {
     service(ctx)?.cursors.expire(ctx.now().steady_ms);
     let index = queried(ctx)?;
     let mut options = QueryOptions::new(ctx);
@@ -63,14 +64,14 @@ fn begin(
         Vec::from_iter(yields.iter().map(Vec::as_slice).zip((0..).map(Stored::Distance)));
     let mut pipeline = steps.build(&index, query, &distances, &options)?;
 
-    pipeline.read_if_asked(ctx)?;
-    pipeline.find(ctx, options.counts.unwrap_or(false), paging.is_some())?;
-    Ok((pipeline, paging))
+    let has_answered = pipeline.read_if_asked(ctx)?.is_break()
+        || pipeline.find(ctx, options.counts.unwrap_or(false), paging.is_some())?.is_break();
+    Ok((!has_answered).then_some((pipeline, paging)))
 }
 
 fn aggregate(ctx: &mut Ctx<'_>) -> Result {
     let before = memory::of_thread();
-    let (mut pipeline, paging) = begin(ctx, 2, None)?;
+    let Some((mut pipeline, paging)) = begin(ctx, 2, None)? else { return Ok(()) };
     let Some(paging) = paging else { return write_all(ctx, &mut pipeline, None) };
 
     // The id is random, so that a client finds no other's cursor by accident. Scripts have 53 bits.
@@ -87,8 +88,9 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
 /// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
 pub(super) fn profiled(ctx: &mut Ctx<'_>, at: usize, profile: &mut Profiling) -> Result {
     match begin(ctx, at, Some(profile.began_ns))? {
-        (mut pipeline, None) => write_all(ctx, &mut pipeline, Some(profile)),
-        (_, Some(_)) => Err(error!("FT.PROFILE does not support cursor")),
+        Some((mut pipeline, None)) => write_all(ctx, &mut pipeline, Some(profile)),
+        Some((_, Some(_))) => Err(error!("FT.PROFILE does not support cursor")),
+        None => Ok(()),
     }
 }
 

@@ -27,7 +27,7 @@ use crate::aggregate::Pipeline;
 use crate::aggregate::parse::Steps;
 use crate::hits::Request;
 use crate::index::Index;
-use crate::parts;
+use crate::parts::{self, Asked};
 use crate::query::run::{Found, Hit, Page, Stored};
 use crate::query::score::Scorer;
 use crate::query::{Clause, Node, Query};
@@ -313,7 +313,9 @@ pub(super) fn hybrid(ctx: &mut Ctx<'_>, at: usize, mut profile: Option<&mut Prof
     named.extend(aliases.fused.map(|name| (name, Stored::Score)));
     let mut pipeline =
         steps.build(&index, Query { root, knn: None, yields: Vec::new() }, &named, &options)?;
-    pipeline.read_if_asked(ctx)?;
+    if pipeline.read_if_asked(ctx)?.is_break() {
+        return Ok(());
+    }
 
     let stored = pipeline.request.wanted.values.clone();
     let mut query = options.query(&index, text)?;
@@ -323,10 +325,10 @@ pub(super) fn hybrid(ctx: &mut Ctx<'_>, at: usize, mut profile: Option<&mut Prof
     let by_vector =
         options.request(&index, query, false, [&stored[..], &[Stored::Distance(0)]].concat());
 
+    let Some(both) = find_lists(ctx, by_text, by_vector, fusion.window)? else { return Ok(()) };
     let mut lists = [Vec::new(), Vec::new()];
     let mut warnings = Vec::new();
-    for (list, found) in find_lists(ctx, by_text, by_vector, fusion.window)?.into_iter().enumerate()
-    {
+    for (list, found) in both.into_iter().enumerate() {
         warnings.extend(found.warning.map(|it| format!("{} ({})", it.text(), LISTS[list])));
         lists[list] = found.hits;
         if let Some(profile) = &mut profile {
@@ -350,13 +352,13 @@ pub(super) fn hybrid(ctx: &mut Ctx<'_>, at: usize, mut profile: Option<&mut Prof
     Ok(())
 }
 
-/// Finds the first `window` results of both queries.
+/// Finds the first `window` results of both queries. A part gets `None`, because it has answered.
 fn find_lists(
     ctx: &mut Ctx<'_>,
     mut by_text: Request,
     mut by_vector: Request,
     window: usize,
-) -> Result<[Found; 2]> {
+) -> Result<Option<[Found; 2]>> {
     by_text.wanted.order = Some((Stored::Score, true));
     by_vector.wanted.order = Some((Stored::Distance(0), false));
     let mut requests = [&mut by_text, &mut by_vector];
@@ -366,14 +368,17 @@ fn find_lists(
     }
 
     let parts = match parts::ask(ctx, &mut requests)? {
-        Some(parts) => parts,
-        None => {
+        Asked::Merge(parts) => Some(parts),
+        Asked::Answered => None,
+        Asked::Compute => {
             let both = (options::find(ctx, &by_text, None)?, options::find(ctx, &by_vector, None)?);
-            parts::answer(ctx, both)?
+            parts::answer(ctx, both)
         }
     };
+    let Some(parts) = parts else { return Ok(None) };
+
     let (texts, vectors) = parts.into_iter().unzip();
-    Ok([by_text.merge(ctx, texts, None), by_vector.merge(ctx, vectors, None)])
+    Ok(Some([by_text.merge(ctx, texts, None), by_vector.merge(ctx, vectors, None)]))
 }
 
 fn write_results(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, warnings: &[String], began_ns: u64) {

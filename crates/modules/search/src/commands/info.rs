@@ -28,6 +28,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let search = service(ctx)?;
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let parts = parts::of_all(ctx, &index, |ctx| Figures::of(search, &mut ctx.data, &index))?;
+    let Some(parts) = parts else { return Ok(()) };
     let figures = &parts.into_iter().fold(Figures::default(), Figures::plus);
 
     let schema = &*index.schema();

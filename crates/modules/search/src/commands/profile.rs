@@ -76,6 +76,10 @@ fn profile(ctx: &mut Ctx<'_>) -> Result {
         "HYBRID" => hybrid::hybrid(ctx, at, Some(&mut profiling))?,
         _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
     }
+    // A part's profile is in its answer.
+    if ctx.data.part().is_some() {
+        return Ok(());
+    }
 
     let total_ns = ctx.data.env.server.ticks_ns() - began_ns;
     let describe = |mut profile: Profile| {

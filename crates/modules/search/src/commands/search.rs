@@ -12,7 +12,7 @@ use crate::highlight::{self, Highlighter};
 use crate::hits::{CHUNK, Request};
 use crate::index::Index;
 use crate::merge::by_value;
-use crate::parts;
+use crate::parts::{self, Asked};
 use crate::query::explain::explain;
 use crate::query::run::{Content, Found, Hit, Page, Stored, Warning};
 use crate::query::{self, Clause, Query};
@@ -250,8 +250,9 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: Option<&mut Profilin
     let unsortable = choose_order(&mut request, &options)?;
 
     let parts = match parts::ask(ctx, &mut [&mut request])? {
-        Some(parts) => parts,
-        None => {
+        Asked::Merge(parts) => Some(parts),
+        Asked::Answered => None,
+        Asked::Compute => {
             let mut found = match unsortable {
                 Some(selector) => find_by_unsortable(ctx, &mut request, selector, sort_key)?,
                 None => options::find(ctx, &request, None)?,
@@ -259,9 +260,11 @@ pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: Option<&mut Profilin
             if options.has_content() || options.with_payloads {
                 add_content(ctx, &request, &mut found, &projection(&request, &common, &options))?;
             }
-            parts::answer(ctx, found)?
+            parts::answer(ctx, found)
         }
     };
+    let Some(parts) = parts else { return Ok(()) };
+
     let mut found = request.merge(ctx, parts, sort_key);
     if sort_key.is_some() {
         // A document that has changed since the match may sort differently now.

@@ -103,6 +103,7 @@ fn tags(ctx: &mut Ctx<'_>) -> Result {
         let visible = tags.terms_from(&[]).filter(|(_, it)| hidden.visible_with(it, None, 1) > 0);
         Ok(Vec::from_iter(visible.map(|(_, tag)| Arc::clone(&tag.text))))
     })?;
+    let Some(parts) = parts else { return Ok(()) };
 
     let tags = BTreeSet::from_iter(parts.into_iter().flatten());
     ctx.reply.set(tags.len());
@@ -159,6 +160,8 @@ fn check(ctx: &mut Ctx<'_>) -> Result {
         .retain(|(word, _)| !excluded.iter().any(|terms| near_in(terms, word, 0).next().is_some()));
 
     let parts = parts::of_all(ctx, &index, |ctx| look_up(ctx, &index, &words, distance))?;
+    let Some(parts) = parts else { return Ok(()) };
+
     let documents = parts.iter().map(|(documents, _)| documents).sum();
     let unknown = words.iter().enumerate().filter_map(|(at, (word, _))| {
         let lists: Option<Vec<_>> =

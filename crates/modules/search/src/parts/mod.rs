@@ -1,7 +1,7 @@
 //! Queries in a cluster. One server is the case of one part.
 //!
 //! Each role runs the same handler. It parses the command, and comes to [`ask`]. The coordinator gets the
-//! parts' results there. Any other role computes its own, and passes it to [`answer`], which ends a part.
+//! parts' results there. Any other role computes its own, and passes it to [`answer`], after which a part returns.
 //! The handler then merges the one or many results, and replies.
 //!
 //! ```text
@@ -38,8 +38,8 @@ use crate::query::statistics::Statistics;
 use crate::schema::Schema;
 use crate::service::Search;
 
-/// Ends the handler of a part that has its answer. No client gets it.
-const ANSWERED: ReplyError = ReplyError::fixed("ERR The part has answered");
+/// A node's refusal of a request that was made with other definitions than its own. It travels between
+/// nodes as any error reply does, and a client gets it once the retries are used up.
 const OUTDATED: ReplyError =
     ReplyError::fixed("TRYAGAIN The nodes do not have the same search definitions yet");
 const CONFLICT: ReplyError = ReplyError::fixed(
@@ -152,10 +152,11 @@ fn compute_part(ctx: &mut Ctx<'_>, handler: Handler) -> Result {
     };
     let compat = if header.is_redis8 { Compat::Redis8 } else { Compat::Redis72 };
 
-    match run_nested(ctx, ctx.args, &Env { limits: &limits, compat, ..*ctx.data.env }, handler) {
-        Err(error) if error == ANSWERED => Ok(()),
-        result => result.and(Err(MALFORMED)),
-    }
+    run_nested(ctx, ctx.args, &Env { limits: &limits, compat, ..*ctx.data.env }, handler)?;
+
+    // An answer has at least one byte.
+    let has_answered = ctx.data.part().is_some_and(|part| !part.answer.is_empty());
+    if has_answered { Ok(()) } else { Err(MALFORMED) }
 }
 
 /// Runs a handler within the present command, and returns its encoded reply.
@@ -183,17 +184,24 @@ pub(crate) fn scope_of(schema: &Schema) -> Scope {
     common.flatten().map_or(Scope::All, Scope::Slot)
 }
 
-/// Returns the parts' results of some queries on one index, to a coordinator. Any other role gets `None`,
-/// and must compute its result from the requests as they are then.
-pub(crate) fn ask<T: Wire>(
-    ctx: &mut Ctx<'_>,
-    requests: &mut [&mut Request],
-) -> Result<Option<Vec<T>>> {
+/// What a handler has to do after [`ask`].
+pub(crate) enum Asked<T> {
+    /// It is the coordinator, and merges these results of the parts.
+    Merge(Vec<T>),
+    /// It computes its own result from the requests as they are now, and passes that to [`answer`].
+    Compute,
+    /// It is a part that has answered round one, and returns.
+    Answered,
+}
+
+/// Gets the parts' results of some queries on one index, if the handler is the coordinator.
+pub(crate) fn ask<T: Wire>(ctx: &mut Ctx<'_>, requests: &mut [&mut Request]) -> Result<Asked<T>> {
     match round(ctx)? {
         Some(Round::Count) => {
             let counted = requests.iter().map(|request| request.count_terms(ctx));
             let counted: Vec<Statistics> = counted.collect::<Result<_>>()?;
-            answer(ctx, counted)?;
+            answer(ctx, counted);
+            return Ok(Asked::Answered);
         }
         Some(Round::Compute(statistics)) => {
             let mut statistics = statistics.into_iter();
@@ -203,7 +211,7 @@ pub(crate) fn ask<T: Wire>(
         None => {}
     }
     if ctx.data.cluster().is_none() {
-        return Ok(None);
+        return Ok(Asked::Compute);
     }
 
     let Request { definition, timeout_ms, .. } = &*requests[0];
@@ -218,28 +226,31 @@ pub(crate) fn ask<T: Wire>(
     }
 
     plant!(LocalStatistics, statistics.clear());
-    gather(&mut ctx.data, ctx.args, definition, *timeout_ms, Round::Compute(statistics)).map(Some)
+    gather(&mut ctx.data, ctx.args, definition, *timeout_ms, Round::Compute(statistics))
+        .map(Asked::Merge)
 }
 
-/// The results of `compute` on all nodes, for a command without a query.
+/// The results of `compute` on all nodes, for a command without a query. A part gets `None`, as from
+/// [`answer`].
 pub(crate) fn of_all<'a, T: Wire>(
     ctx: &mut Ctx<'a>,
     index: &Index,
     compute: impl FnOnce(&mut Ctx<'a>) -> Result<T>,
-) -> Result<Vec<T>> {
+) -> Result<Option<Vec<T>>> {
     if ctx.data.cluster().is_some() {
-        return gather(&mut ctx.data, ctx.args, &index.definition(), 0, Round::Compute(Vec::new()));
+        let round = Round::Compute(Vec::new());
+        return gather(&mut ctx.data, ctx.args, &index.definition(), 0, round).map(Some);
     }
     let own = compute(ctx)?;
-    answer(ctx, own)
+    Ok(answer(ctx, own))
 }
 
-/// Passes a part's result to its coordinator, and ends the handler. One server gets it back, as the
-/// only part.
-pub(crate) fn answer<T: Wire>(ctx: &mut Ctx<'_>, result: T) -> Result<Vec<T>> {
-    let Some(part) = ctx.data.part() else { return Ok(vec![result]) };
+/// Passes a part's result to its coordinator, and returns `None`, because the handler has nothing left to
+/// do. One server gets its result back, as the only part.
+pub(crate) fn answer<T: Wire>(ctx: &mut Ctx<'_>, result: T) -> Option<Vec<T>> {
+    let Some(part) = ctx.data.part() else { return Some(vec![result]) };
     part.answer = wire::encode(&result);
-    Err(ANSWERED)
+    None
 }
 
 /// Lets the present owners read some results of the command `args`.
