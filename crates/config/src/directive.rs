@@ -134,6 +134,9 @@ pub struct Directive {
     pub denied_while_loading: bool,
     /// CONFIG SET applies even an unchanged value, because the file that it names may have changed.
     pub volatile: bool,
+    /// The names of the actions by which the server applies a new value. Most directives are only read,
+    /// and have none.
+    pub actions: &'static [&'static str],
     /// Documentation in one or two sentences.
     pub doc: &'static str,
 }
@@ -157,6 +160,7 @@ pub const fn row(
         hidden: false,
         denied_while_loading: false,
         volatile: false,
+        actions: &[],
         doc,
     }
 }
@@ -201,6 +205,12 @@ impl Directive {
     /// Applies the value on every CONFIG SET, even if unchanged.
     pub const fn volatile(mut self) -> Directive {
         self.volatile = true;
+        self
+    }
+
+    /// Names what CONFIG SET has to do with a new value: rows of `ACTIONS` in the server's `start/actions.rs`.
+    pub const fn actions(mut self, actions: &'static [&'static str]) -> Directive {
+        self.actions = actions;
         self
     }
 

@@ -30,9 +30,14 @@ use crate::state::transfer::SyncRequest;
 ///
 /// The trait's own methods concern the process as a whole: settings, threads and logging.
 pub trait Host: Clock + Storage + Links + Allocator + Send + Sync {
-    /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
+    /// Runs the actions of changed directives, while the engine still has the old settings. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.
-    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError>;
+    fn apply(
+        &self,
+        engine: &'static Engine,
+        settings: &Settings,
+        changed: &[Id],
+    ) -> Result<(), SetError>;
 
     /// Process information for INFO.
     fn facts(&self) -> Facts;

@@ -7,14 +7,16 @@ const NO_RDMA: &str = "RDMA";
 const LATER_TUNING: &str = "this server's loops decide it themselves";
 
 pub(super) const ROWS: &[Directive] = &[
-    row("port", number(0, 65535), "6379", "TCP port for clients; 0 disables it."),
+    row("port", number(0, 65535), "6379", "TCP port for clients; 0 disables it.")
+        .actions(&["listen"]),
     row(
         "bind",
         Kind::Bind,
         "* -::*",
         "Addresses to listen on. `*` is every IPv4 address, and `::*` every IPv6 address. The \
          prefix `-` makes an address optional.",
-    ),
+    )
+    .actions(&["listen"]),
     row(
         "bind-source-addr",
         Kind::Text,
@@ -56,7 +58,8 @@ pub(super) const ROWS: &[Directive] = &[
         count(1, u32::MAX as i64, "clients"),
         "10000",
         "Maximum number of connected clients. Further connections get an error and are closed.",
-    ),
+    )
+    .actions(&["open-files"]),
     row(
         "socket-mark-id",
         number(0, u32::MAX as i64),

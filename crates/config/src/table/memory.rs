@@ -30,7 +30,8 @@ pub(super) const ROWS: &[Directive] = &[
         "0",
         "Memory limit above which keys are evicted or writes are refused, in bytes or as a \
          percentage of the container's limit; 0 for no limit.",
-    ),
+    )
+    .actions(&["check-maxmemory"]),
     row(
         "maxmemory-policy",
         POLICIES,

@@ -120,13 +120,15 @@ pub(super) const ROWS: &[Directive] = &[
         "0",
         "HTTP port for `/metrics`, `/livez` and `/readyz`; 0 disables it. redis_exporter uses \
          9121.",
-    ),
+    )
+    .actions(&["metrics"]),
     row(
         "metrics-bind",
         Kind::Bind,
         "127.0.0.1 -::1",
         "Listening addresses of `metrics-port`, in the syntax of `bind`.",
-    ),
+    )
+    .actions(&["metrics"]),
     row("metrics-latency", Kind::Bool, "yes", "Export a latency histogram for each command."),
     row(
         "metrics-prefixes",
@@ -140,15 +142,18 @@ pub(super) const ROWS: &[Directive] = &[
         "30",
         "Time without contact to the primary after which a replica fails `/readyz`.",
     ),
-    row("console-port", number(0, 65535), "0", "Port of the web console; 0 disables it."),
+    row("console-port", number(0, 65535), "0", "Port of the web console; 0 disables it.")
+        .actions(&["console", "tls"]),
     row(
         "console-bind",
         Kind::Bind,
         "127.0.0.1 -::1",
         "Listening addresses of the console. A non-loopback address requires `console-tls` and a \
          password.",
-    ),
-    row("console-tls", Kind::Bool, "no", "Serve the console with the TLS settings of `tls-port`."),
+    )
+    .actions(&["console"]),
+    row("console-tls", Kind::Bool, "no", "Serve the console with the TLS settings of `tls-port`.")
+        .actions(&["console", "tls"]),
     row(
         "console-hosts",
         Kind::Text,

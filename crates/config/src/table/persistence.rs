@@ -74,6 +74,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Refuse writes after a failed snapshot, until one succeeds.",
     ),
     row("appendonly", Kind::Bool, "no", "Log every write to the append-only file.")
+        .actions(&["switch-aof"])
         .denied_while_loading(),
     row(
         "appendfsync",
@@ -145,5 +146,6 @@ pub(super) const ROWS: &[Directive] = &[
         "no",
         "Keep obsolete append-only files after a rewrite.",
     )
+    .actions(&["end-aof-history"])
     .hidden(),
 ];

@@ -21,6 +21,7 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .also(&["slave-serve-stale-data"]),
     row("replica-read-only", Kind::Bool, "yes", "Refuse writes on a replica.")
+        .actions(&["note-writable"])
         .also(&["slave-read-only"]),
     row(
         "replica-ignore-maxmemory",
@@ -85,6 +86,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Number of replicas that must acknowledge a write before its reply. The group needs twice \
          as many replicas; 0 for asynchronous replication.",
     )
+    .actions(&["check-group"])
     .denied_while_loading(),
     row(
         "sync-timeout",

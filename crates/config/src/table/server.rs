@@ -28,6 +28,7 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .immutable(),
     row("dir", Kind::Text, "./", "Working directory, which holds the data files.")
+        .actions(&["change-dir"])
         .protected()
         .denied_while_loading(),
     row("databases", count(1, INT_MAX, "databases"), "16", "Number of databases.").immutable(),
@@ -134,14 +135,16 @@ pub(super) const ROWS: &[Directive] = &[
         Kind::Choice(&[("no", 0), ("yes", 1), ("relative", 1), ("absolute", 2)]),
         "no",
         "Whether to adjust the process's score for the kernel's OOM killer.",
-    ),
+    )
+    .actions(&["oom-score"]),
     row(
         "oom-score-adj-values",
         Kind::OomScores,
         "0 200 800",
         "OOM scores of a primary, a replica and a child process. The third is unused, because the \
          server does not fork.",
-    ),
+    )
+    .actions(&["oom-score"]),
     row("server-cpulist", Kind::Text, "", "CPU affinity of the event loop threads.")
         .also(&["server_cpulist"])
         .inert(NO_PINNING),
@@ -246,7 +249,8 @@ pub(super) const ROWS: &[Directive] = &[
         Kind::Bool,
         "yes",
         "Let jemalloc release unused memory in a background thread.",
-    ),
+    )
+    .actions(&["allocator-thread"]),
     row(
         "huge-pages",
         Kind::Bool,

@@ -124,7 +124,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     }
 
     let settings = Settings::of(&config);
-    if let Err(error) = engine.host.apply(&settings, &change.changed) {
+    if let Err(error) = engine.host.apply(engine, &settings, &change.changed) {
         config.roll_back(change);
         return Err(text(&error));
     }

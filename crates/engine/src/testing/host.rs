@@ -51,7 +51,7 @@ impl Wake for NoProcess {
 }
 
 impl Host for NoProcess {
-    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), SetError> {
+    fn apply(&self, _: &'static Engine, _: &Settings, _: &[Id]) -> Result<(), SetError> {
         Ok(())
     }
 

@@ -40,11 +40,12 @@ struct State {
 }
 
 impl OomScore {
-    /// Applies a rule and returns the previous one.
-    pub(crate) fn change(&self, rule: Rule, is_replica: bool) -> io::Result<Option<Rule>> {
+    /// Applies a rule.
+    pub(crate) fn change(&self, rule: Rule, is_replica: bool) -> io::Result<()> {
         let mut state = self.state.lock();
         state.act(rule, is_replica)?;
-        Ok(state.rule.replace(rule))
+        state.rule = Some(rule);
+        Ok(())
     }
 
     /// Updates the score if the role `version` has changed.

@@ -11,8 +11,8 @@
 use std::io;
 use std::sync::Arc;
 
+use ochre_config::Settings;
 use ochre_config::snapshot::{TlsSettings, TlsUser};
-use ochre_config::{Id, Settings, table};
 use ochre_net::socket::Socket;
 use ochre_net::tls::config::{ConfigError, Made};
 use ochre_net::tls::{Acceptor, Connector, Options, Stamp, TlsStream, subject};
@@ -58,14 +58,6 @@ pub(crate) struct Prepared {
 /// TLS configuration failed; the cause has been logged.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CannotConfigure;
-
-/// Whether changing this directive requires rebuilding the TLS configuration.
-pub(crate) fn concerns(id: Id) -> bool {
-    let apart =
-        const { [table::id("tls-auth-clients-user"), table::id("tls-auto-reload-interval")] };
-    let console = const { [table::id("console-tls"), table::id("console-port")] };
-    (id.directive().name.starts_with("tls-") && !apart.contains(&id)) || console.contains(&id)
-}
 
 /// Selects whether to build the acceptor and the connector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,14 +136,12 @@ impl Tls {
         Ok(Prepared { made: make(options, wanted)?, stamp })
     }
 
-    /// Installs a configuration and returns the previous one, for rollback.
-    pub(crate) fn put(&self, prepared: Prepared) -> Prepared {
+    /// Installs a configuration.
+    pub(crate) fn put(&self, prepared: Prepared) {
         let mut state = self.state();
         state.version += 1;
-        Prepared {
-            made: std::mem::replace(&mut state.made, prepared.made),
-            stamp: std::mem::replace(&mut state.stamp, prepared.stamp),
-        }
+        state.made = prepared.made;
+        state.stamp = prepared.stamp;
     }
 
     /// Wraps an accepted connection in TLS. Its event loop performs the handshake.
@@ -270,8 +260,5 @@ mod tests {
         settings.tls.replication = false;
         settings.tls.cluster = true;
         assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, connector: true });
-        assert!(concerns(table::id("tls-replication")) && concerns(table::id("tls-cluster")));
-        assert!(concerns(table::id("tls-cert-file")) && concerns(table::id("tls-port")));
-        assert!(!concerns(table::id("port")) && !concerns(table::id("tls-auth-clients-user")));
     }
 }

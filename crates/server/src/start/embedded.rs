@@ -30,7 +30,7 @@ use crate::process::instance::Instance;
 use crate::process::private_dir::PrivateDir;
 use crate::process::supervise::Manager;
 use crate::sockets::listening::Early;
-use crate::start::host::{NotApplied, refused_if_embedded};
+use crate::start::actions::{NotApplied, refused_if_embedded};
 use crate::start::running::{self, Running};
 
 /// Interval for checking whether an unresponsive server has stopped.

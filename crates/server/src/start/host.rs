@@ -1,11 +1,7 @@
-//! The engine's interface to the process: clocks, process information, files, and applying
-//! process-level directives.
-//!
-//! CONFIG SET is atomic. Fallible steps (open file limit, `dir`, listeners) run first, in an order
-//! that allows rollback. Logging and other settings change afterwards.
+//! The engine's interface to the process: clocks, process information and files.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -15,8 +11,8 @@ use ochre_base::trace::{self, Trace};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
-use ochre_config::snapshot::{LogLevel, OomMode, Supervised};
-use ochre_config::{Id, Settings, table};
+use ochre_config::snapshot::LogLevel;
+use ochre_config::{Id, Settings};
 use ochre_disk as disk;
 use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
@@ -26,17 +22,17 @@ use ochre_engine::host::{
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
-use ochre_engine::state::slot_migration::{Move, Side};
+use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::snapshots::{Claim, Work};
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_observe::deletions::{Deletion, Hold};
-use ochre_os::sync::Mutex;
 use ochre_os::thread;
 use ochre_resp::parse::Value;
 
+use super::actions;
 use crate::event_loop::{Shared, ThreadPool};
+use crate::link::Services;
 use crate::link::migrate::MigrateWorkers;
-use crate::link::{Services, group};
 use crate::persist::aof::rewrite::After;
 use crate::persist::aof::{Aof, holds, undo};
 use crate::persist::sync::Syncs;
@@ -45,22 +41,19 @@ use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::usage::{cpu_time, executable, system_memory, system_name};
-use crate::process::{enter_dir, instance, log, open_files, reason, text_file};
+use crate::process::{instance, log, text_file};
 use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
-use crate::sockets::tls::{self, Tls};
-use crate::web::console::Console;
-use crate::web::metrics::Metrics;
-use crate::web::port::{Port, PortError};
+use crate::web::port::Port;
 
 /// The server's implementation of the engine's `Host` interface.
 #[derive(Debug)]
 pub(crate) struct Process {
-    clock: &'static Clock,
-    listening: &'static Listening,
-    aof: &'static Aof,
+    pub(super) clock: &'static Clock,
+    pub(super) listening: &'static Listening,
+    pub(super) aof: &'static Aof,
     /// The parts that the links of replication use.
-    links: Services,
+    pub(super) links: Services,
     /// The thread pool of the event loops.
     pool: &'static ThreadPool,
     /// The threads and cached connections of MIGRATE.
@@ -71,69 +64,20 @@ pub(crate) struct Process {
     engine: OnceLock<&'static Engine>,
     fixed: Facts,
     /// The process' OOM killer score.
-    oom_score: &'static OomScore,
+    pub(super) oom_score: &'static OomScore,
     /// Number of event loops.
-    loops: usize,
+    pub(super) loops: usize,
     /// Memory in use just after startup, in bytes.
     startup_memory: usize,
     directory_checks: crate::process::data_directory::Checks,
     /// Whether startup has loaded the data.
     pub(crate) has_loaded: AtomicBool,
-    /// Directory in use; `dir` may change it.
-    dir: Mutex<PathBuf>,
     /// Opens connections to the event loops, for the console and for recovery.
-    entrance: &'static dyn Entrance,
-    metrics: Port,
-    console: Port,
+    pub(super) entrance: &'static dyn Entrance,
+    pub(super) metrics: Port,
+    pub(super) console: Port,
     /// The service manager that started the process.
     manager: Manager,
-}
-
-/// A directive whose new value the process cannot apply.
-#[derive(Debug)]
-pub(crate) struct NotApplied {
-    pub(super) id: Id,
-    pub(super) cause: Cause,
-}
-
-/// The reason that a directive cannot be applied.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Cause {
-    #[error("it affects the whole process, which an embedded server does not own")]
-    WholeProcess,
-    #[error(
-        "memory is not counted unless the program's global allocator is ochre_server::Allocator"
-    )]
-    MemoryNotCounted,
-    #[error("the AOF would stay in the old directory. Set appendonly to no first")]
-    AofIsOn,
-    #[error("slots of this node are moving. Finish or cancel that first")]
-    SlotsMove,
-    #[error("set it to 0 first, and wait until INFO shows no sync_state")]
-    GroupIsOn,
-    #[error("{}", reason(.0))]
-    Directory(io::Error),
-    #[error(
-        "The operating system is not able to handle the specified number of clients, try with \
-         {most}"
-    )]
-    OpenFiles { most: u32 },
-    #[error("Unable to update TLS configuration. Check server logs.")]
-    Tls,
-    #[error("Failed to set current oom_score_adj. Check server logs.")]
-    OomScore,
-    #[error("Unable to listen on this port. Check server logs.")]
-    Port,
-    #[error("Failed to bind to specified addresses.")]
-    Bind,
-    #[error(transparent)]
-    Web(PortError),
-}
-
-impl Cause {
-    fn of(self, id: Id) -> NotApplied {
-        NotApplied { id, cause: self }
-    }
 }
 
 impl Process {
@@ -170,30 +114,11 @@ impl Process {
             startup_memory: ochre_base::memory::used(),
             directory_checks: crate::process::data_directory::Checks::default(),
             has_loaded: AtomicBool::new(false),
-            dir: Mutex::new(settings.dir.clone()),
             manager: manager.clone(),
             entrance: shared,
             metrics: Port::default(),
             console: Port::default(),
         }
-    }
-
-    /// Opens, moves or closes the ports of the metrics and the console, as the settings say.
-    pub(crate) fn open_web(
-        &self,
-        engine: &'static Engine,
-        settings: &Settings,
-    ) -> Result<(), NotApplied> {
-        let metrics = const { table::id("metrics-port") };
-        let console = const { table::id("console-port") };
-        let web = &settings.web;
-        let tls = &self.listening.tls;
-        self.metrics
-            .change(&web.metrics, self.clock, tls, Metrics(engine))
-            .map_err(|error| Cause::Web(error).of(metrics))?;
-        self.console
-            .change(&web.console, self.clock, tls, Console::new(engine, self.entrance))
-            .map_err(|error| Cause::Web(error).of(console))
     }
 
     /// Closes the ports of the metrics and the console.
@@ -205,13 +130,6 @@ impl Process {
     /// Stops the idle worker threads.
     pub(crate) fn end(&self) {
         self.migrate_workers.end();
-    }
-
-    /// Changes to the configured directory and returns the previous one.
-    fn change_dir(&self, settings: &Settings) -> io::Result<PathBuf> {
-        enter_dir(&settings.dir)?;
-        let mut dir = self.dir.lock();
-        Ok(std::mem::replace(&mut dir, settings.dir.clone()))
     }
 
     /// Attaches the engine, which is constructed later than the host.
@@ -233,21 +151,6 @@ impl Process {
         }
     }
 
-    /// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.
-    fn switch_aof(&self, engine: &'static Engine, on: bool) {
-        let now_s = self.clock.now().steady_ms / 1000;
-        if !on {
-            self.aof.switch_off(engine);
-        } else if !self.aof.is_on()
-            && let Some(claim) = engine.saves.try_claim(Work::Rewrite, now_s)
-        {
-            // A failure is in the log and in INFO; the loop's periodic work tries again.
-            drop(self.start_rewrite(engine, claim, After::Written));
-        } else if !self.aof.is_on() && engine.saves.running() != Some(Work::Rewrite) {
-            engine.saves.change(|state| state.rewrite_scheduled = true);
-        }
-    }
-
     /// Brings the AOF up to date before shutdown. Returns false if that fails.
     fn complete_aof(&self, engine: &'static Engine) -> bool {
         let lacks_data = engine.loading.is_on() || engine.loading.is_incomplete();
@@ -265,196 +168,28 @@ impl Process {
         self.aof.finish(engine)
     }
 
-    fn start_rewrite(&self, engine: &'static Engine, claim: Claim, after: After) -> io::Result<()> {
+    pub(super) fn start_rewrite(
+        &self,
+        engine: &'static Engine,
+        claim: Claim,
+        after: After,
+    ) -> io::Result<()> {
         let clock = self.clock;
         let aof = self.aof;
         let rewrite = move |claim| aof.rewrite(engine, claim, after, &|| clock.now());
         let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms / 1000, false);
         instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
-
-    fn restore_dir(&self, before: PathBuf) {
-        // If the old directory has just disappeared, the only option is to stay in the new one.
-        if enter_dir(&before).is_ok() {
-            *self.dir.lock() = before;
-        }
-    }
-}
-
-/// The reason that `min-sync-replicas` cannot get its new value now, if any.
-fn group_obstacle(engine: &Engine, new: &Settings) -> Option<Cause> {
-    if [0, engine.settings().sync_replicas].contains(&new.sync_replicas) {
-        return None;
-    }
-    if engine.group.is_on() {
-        return Some(Cause::GroupIsOn);
-    }
-    let is_running = |side| !engine.cluster.running(side).is_empty();
-    let moves_slots = is_running(Side::Export)
-        || is_running(Side::Import)
-        || !engine.cluster.open_slots().is_empty();
-    moves_slots.then_some(Cause::SlotsMove)
-}
-
-/// Finds a directive that an embedded server does not support, with the reason.
-pub(super) fn refused_if_embedded(settings: &Settings) -> Option<NotApplied> {
-    let counts = ochre_base::memory::used() > 0;
-    [
-        (settings.daemonize, const { table::id("daemonize") }, Cause::WholeProcess),
-        (
-            settings.supervised != Supervised::No,
-            const { table::id("supervised") },
-            Cause::WholeProcess,
-        ),
-        (settings.pidfile.is_some(), const { table::id("pidfile") }, Cause::WholeProcess),
-        (settings.huge_pages, const { table::id("huge-pages") }, Cause::WholeProcess),
-        (
-            settings.oom_score.mode != OomMode::Left,
-            const { table::id("oom-score-adj") },
-            Cause::WholeProcess,
-        ),
-        (
-            settings.maxmemory > 0 && !counts,
-            const { table::id("maxmemory") },
-            Cause::MemoryNotCounted,
-        ),
-    ]
-    .into_iter()
-    .find_map(|(is_refused, id, why)| is_refused.then(|| why.of(id)))
-}
-
-impl Process {
-    /// Applies changed directives. Fallible steps come first and are rolled back if a later one
-    /// fails.
-    fn apply_all(&self, settings: &Settings, changed: &[Id]) -> Result<(), NotApplied> {
-        if !instance::owns_process()
-            && let Some(refused) = refused_if_embedded(settings)
-        {
-            return Err(refused);
-        }
-
-        let dir = const { table::id("dir") };
-        let maxclients = const { table::id("maxclients") };
-        let runtime =
-            self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime());
-        if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
-            return Err(Cause::AofIsOn.of(dir));
-        }
-        if let Some(cause) = self.engine.get().and_then(|engine| group_obstacle(engine, settings)) {
-            return Err(cause.of(const { table::id("min-sync-replicas") }));
-        }
-
-        if changed.contains(&maxclients) && instance::owns_process() {
-            open_files::allow(settings.maxclients, self.loops)
-                .map_err(|most| Cause::OpenFiles { most }.of(maxclients))?;
-        }
-
-        let tls_id = changed.iter().copied().find(|id| tls::concerns(*id));
-        let prepared = match tls_id {
-            Some(id) => Some(Tls::prepare(settings).map_err(|_| Cause::Tls.of(id))?),
-            None => None,
-        };
-
-        let mut before = None;
-        if changed.contains(&dir) {
-            before =
-                Some(self.change_dir(settings).map_err(|error| Cause::Directory(error).of(dir))?);
-        }
-
-        let oom = const { table::id("oom-score-adj") };
-        let oom_values = const { table::id("oom-score-adj-values") };
-        let is_replica = self.engine.get().is_some_and(|engine| engine.primary_link.is_on());
-        let mut oom_before = None;
-        if let Some(id) = changed.iter().copied().find(|id| [oom, oom_values].contains(id)) {
-            match self.oom_score.change(settings.oom_score, is_replica) {
-                Ok(rule) => oom_before = rule,
-                Err(error) => {
-                    log::warning(&format!("Unable to write oom_score_adj: {error}"));
-                    if let Some(before) = before {
-                        self.restore_dir(before);
-                    }
-                    return Err(Cause::OomScore.of(id));
-                }
-            }
-        }
-
-        // Install TLS before opening the port, so that the first client can use it.
-        let tls_before = prepared.map(|prepared| self.listening.tls.put(prepared));
-
-        let port = const { table::id("port") };
-        let tls_port = const { table::id("tls-port") };
-        let bind = const { table::id("bind") };
-        let address = changed.iter().copied().find(|id| [port, tls_port, bind].contains(id));
-        if let Some(id) = address
-            && self.listening.change(settings).is_err()
-        {
-            if let Some(before) = before {
-                self.restore_dir(before);
-            }
-            if let Some(before) = oom_before {
-                // Restores a value that the kernel accepted before.
-                drop(self.oom_score.change(before, is_replica));
-            }
-            if let Some(before) = tls_before {
-                self.listening.tls.put(before);
-            }
-            let cause = if id == bind { Cause::Bind } else { Cause::Port };
-            return Err(cause.of(id));
-        }
-
-        let allocator_thread = const { table::id("jemalloc-bg-thread") };
-        if changed.contains(&allocator_thread) && instance::owns_process() {
-            crate::process::allocator::run_in_background(settings.allocator_thread);
-        }
-        if changed.contains(&const { table::id("maxmemory") }) {
-            crate::process::container::check_maxmemory(settings);
-        }
-        if changed.contains(&const { table::id("replica-read-only") })
-            && let Some(engine) = self.engine.get()
-        {
-            engine.primary_link.was_writable.store(true, Ordering::Relaxed);
-        }
-
-        if let Some(engine) = self.engine.get() {
-            self.links.identity.configure(engine, settings);
-            group::configure(engine, self.links, settings);
-        }
-        crate::process::crash::configure(settings.crash_log);
-        log::configure(settings);
-
-        if changed.contains(&const { table::id("aof-disable-auto-gc") }) {
-            self.aof.end_history(settings);
-        }
-        if changed.contains(&const { table::id("appendonly") })
-            && let Some(engine) = self.engine.get()
-        {
-            self.switch_aof(engine, settings.append_only);
-        }
-        Ok(())
-    }
 }
 
 impl Host for Process {
-    fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), SetError> {
-        let is_web =
-            |id: &Id| ["metrics-", "console-"].iter().any(|it| id.directive().name.starts_with(it));
-        let engine = self.engine.get().filter(|_| changed.iter().any(is_web));
-        let opened = engine.map_or(Ok(()), |engine| self.open_web(engine, settings));
-        let result = opened.and_then(|()| self.apply_all(settings, changed));
-        let Err(NotApplied { id, cause }) = result else { return Ok(()) };
-
-        // The engine still has the old settings, so this moves the HTTP ports back.
-        if let Some(engine) = engine
-            && let Err(refused) = self.open_web(engine, &engine.settings())
-        {
-            log::warning(&refused.cause.to_string());
-        }
-        log::warning(&format!(
-            "Failed applying new configuration. Possibly related to new {} setting. \
-             Restoring previous settings.",
-            id.directive().name
-        ));
-        Err(SetError::not_applied(id, cause.to_string()))
+    fn apply(
+        &self,
+        engine: &'static Engine,
+        settings: &Settings,
+        changed: &[Id],
+    ) -> Result<(), SetError> {
+        actions::apply(self, engine, settings, changed)
     }
 
     fn facts(&self) -> Facts {

@@ -6,6 +6,7 @@
 //! - [`running`]: the sockets, data and threads of both;
 //! - [`host`]: the services that the engine gets from the process.
 
+mod actions;
 pub(crate) mod boot;
 pub(crate) mod embedded;
 mod host;

@@ -1,0 +1,326 @@
+//! What CONFIG SET does to the process: it opens ports, changes the directory, switches the AOF.
+//!
+//! A directive's row names its actions, and [`ACTIONS`] has their functions. An action makes the process
+//! match the settings that it is given, whatever state it finds. So there is one rollback for all: if an action
+//! fails, it and the earlier ones run again with the old settings, in reverse order.
+//!
+//! Failure: a rollback can fail too, as when another program has taken the old port. That is logged, and
+//! the rollback goes on with the other actions.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use ochre_config::get_set::SetError;
+use ochre_config::snapshot::{OomMode, Supervised};
+use ochre_config::{Id, Settings, table};
+use ochre_engine::engine::Engine;
+use ochre_engine::state::slot_migration::Side;
+use ochre_engine::state::snapshots::Work;
+
+use super::host::Process;
+use crate::link::group;
+use crate::persist::aof::rewrite::After;
+use crate::process::{allocator, container, crash, enter_dir, instance, log, open_files, reason};
+use crate::sockets::tls::Tls;
+use crate::web::console::Console;
+use crate::web::metrics::Metrics;
+use crate::web::port::PortError;
+
+/// The actions by name, in the order in which they run. Each runs once, however many changed directives name it.
+const ACTIONS: &[(&str, Action)] = &[
+    ("check-group", Fallible(check_group)),
+    ("open-files", Fallible(allow_open_files)),
+    // TLS comes before the ports, so that their first clients can use it.
+    ("tls", Fallible(load_tls)),
+    ("change-dir", Fallible(change_dir)),
+    ("oom-score", Fallible(set_oom_score)),
+    ("metrics", Fallible(open_metrics)),
+    ("console", Fallible(open_console)),
+    ("listen", Fallible(listen)),
+    ("allocator-thread", Final(switch_allocator_thread)),
+    ("check-maxmemory", Final(|change| container::check_maxmemory(change.settings))),
+    ("note-writable", Final(note_writable)),
+    ("configure", Always(configure)),
+    ("end-aof-history", Final(|change| change.process.aof.end_history(change.settings))),
+    ("switch-aof", Final(switch_aof)),
+];
+
+/// The function of an action. The fallible ones come first in [`ACTIONS`], so no other is ever rolled back.
+#[derive(Clone, Copy)]
+enum Action {
+    /// It can refuse the change, and it undoes its effect when it gets the old settings.
+    Fallible(fn(&Change<'_>) -> Result<(), Cause>),
+    /// It cannot fail.
+    Final(fn(&Change<'_>)),
+    /// It cannot fail, and is so cheap that it runs after every change. No directive names it.
+    Always(fn(&Change<'_>)),
+}
+
+use Action::{Always, Fallible, Final};
+
+/// The input of an action.
+struct Change<'a> {
+    process: &'a Process,
+    /// It has the old settings until all actions have run.
+    engine: &'static Engine,
+    /// The settings that the process is to have.
+    settings: &'a Settings,
+}
+
+/// A directive whose new value the process cannot apply.
+#[derive(Debug)]
+pub(crate) struct NotApplied {
+    pub(super) id: Id,
+    pub(super) cause: Cause,
+}
+
+/// The reason that a directive cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Cause {
+    #[error("it affects the whole process, which an embedded server does not own")]
+    WholeProcess,
+    #[error(
+        "memory is not counted unless the program's global allocator is ochre_server::Allocator"
+    )]
+    MemoryNotCounted,
+    #[error("the AOF would stay in the old directory. Set appendonly to no first")]
+    AofIsOn,
+    #[error("slots of this node are moving. Finish or cancel that first")]
+    SlotsMove,
+    #[error("set it to 0 first, and wait until INFO shows no sync_state")]
+    GroupIsOn,
+    #[error("{}", reason(.0))]
+    Directory(io::Error),
+    #[error(
+        "The operating system is not able to handle the specified number of clients, try with \
+         {most}"
+    )]
+    OpenFiles { most: u32 },
+    #[error("Unable to update TLS configuration. Check server logs.")]
+    Tls,
+    #[error("Failed to set current oom_score_adj. Check server logs.")]
+    OomScore,
+    #[error("Unable to listen on this port. Check server logs.")]
+    Port,
+    #[error("Failed to bind to specified addresses.")]
+    Bind,
+    #[error(transparent)]
+    Web(PortError),
+}
+
+impl Cause {
+    fn of(self, id: Id) -> NotApplied {
+        NotApplied { id, cause: self }
+    }
+}
+
+/// Runs the actions of the `changed` directives. After an error, the process is as it was.
+pub(super) fn apply(
+    process: &Process,
+    engine: &'static Engine,
+    settings: &Settings,
+    changed: &[Id],
+) -> Result<(), SetError> {
+    let mut started = Vec::new();
+    let result = run_all(&Change { process, engine, settings }, changed, &mut started);
+    let Err(NotApplied { id, cause }) = result else { return Ok(()) };
+
+    log::warning(&format!(
+        "Failed applying new configuration. Possibly related to new {} setting. \
+         Restoring previous settings.",
+        id.directive().name
+    ));
+    let old = Change { process, engine, settings: &engine.settings() };
+    for (name, run) in started.into_iter().rev() {
+        if let Err(cause) = run(&old) {
+            log::warning(&format!("Cannot restore the previous settings ({name}): {cause}"));
+        }
+    }
+    Err(SetError::not_applied(id, cause.to_string()))
+}
+
+/// A fallible action with its name.
+type Started = (&'static str, fn(&Change<'_>) -> Result<(), Cause>);
+
+/// Runs the actions until one fails. Lists the fallible ones in `started`, with the one that has failed.
+fn run_all(
+    change: &Change<'_>,
+    changed: &[Id],
+    started: &mut Vec<Started>,
+) -> Result<(), NotApplied> {
+    if !instance::owns_process()
+        && let Some(refused) = refused_if_embedded(change.settings)
+    {
+        return Err(refused);
+    }
+
+    for (name, action) in ACTIONS {
+        let named_by = changed.iter().find(|id| id.directive().actions.contains(name));
+        match (*action, named_by) {
+            (Fallible(run), Some(id)) => {
+                started.push((name, run));
+                run(change).map_err(|cause| cause.of(*id))?;
+            }
+            (Final(run), Some(_)) | (Always(run), _) => run(change),
+            (Fallible(_) | Final(_), None) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Finds a directive that an embedded server does not support, with the reason.
+pub(super) fn refused_if_embedded(settings: &Settings) -> Option<NotApplied> {
+    let counts = ochre_base::memory::used() > 0;
+    [
+        (settings.daemonize, const { table::id("daemonize") }, Cause::WholeProcess),
+        (
+            settings.supervised != Supervised::No,
+            const { table::id("supervised") },
+            Cause::WholeProcess,
+        ),
+        (settings.pidfile.is_some(), const { table::id("pidfile") }, Cause::WholeProcess),
+        (settings.huge_pages, const { table::id("huge-pages") }, Cause::WholeProcess),
+        (
+            settings.oom_score.mode != OomMode::Left,
+            const { table::id("oom-score-adj") },
+            Cause::WholeProcess,
+        ),
+        (
+            settings.maxmemory > 0 && !counts,
+            const { table::id("maxmemory") },
+            Cause::MemoryNotCounted,
+        ),
+    ]
+    .into_iter()
+    .find_map(|(is_refused, id, why)| is_refused.then(|| why.of(id)))
+}
+
+/// Opens the ports of the metrics and the console at the start.
+pub(super) fn open_web(
+    process: &Process,
+    engine: &'static Engine,
+    settings: &Settings,
+) -> Result<(), Cause> {
+    let change = Change { process, engine, settings };
+    open_metrics(&change)?;
+    open_console(&change)
+}
+
+/// Refuses a value of `min-sync-replicas` that cannot take effect now.
+fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+    if [0, engine.settings().sync_replicas].contains(&settings.sync_replicas) {
+        return Ok(());
+    }
+    if engine.group.is_on() {
+        return Err(Cause::GroupIsOn);
+    }
+
+    let is_running = |side| !engine.cluster.running(side).is_empty();
+    let moves_slots = is_running(Side::Export)
+        || is_running(Side::Import)
+        || !engine.cluster.open_slots().is_empty();
+    if moves_slots { Err(Cause::SlotsMove) } else { Ok(()) }
+}
+
+fn allow_open_files(&Change { process, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+    if !instance::owns_process() {
+        return Ok(());
+    }
+    open_files::allow(settings.maxclients, process.loops).map_err(|most| Cause::OpenFiles { most })
+}
+
+fn load_tls(&Change { process, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+    let prepared = Tls::prepare(settings).map_err(|_| Cause::Tls)?;
+    process.listening.tls.put(prepared);
+    Ok(())
+}
+
+fn change_dir(&Change { engine, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+    if settings.append_only && settings.dir != engine.settings().dir {
+        return Err(Cause::AofIsOn);
+    }
+    enter_dir(&settings.dir).map(drop).map_err(Cause::Directory)
+}
+
+fn set_oom_score(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+    process.oom_score.change(settings.oom_score, engine.primary_link.is_on()).map_err(|error| {
+        log::warning(&format!("Unable to write oom_score_adj: {error}"));
+        Cause::OomScore
+    })
+}
+
+fn open_metrics(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+    let place = &settings.web.metrics;
+    process
+        .metrics
+        .change(place, process.clock, &process.listening.tls, Metrics(engine))
+        .map_err(Cause::Web)
+}
+
+fn open_console(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+    let place = &settings.web.console;
+    let site = Console::new(engine, process.entrance);
+    process.console.change(place, process.clock, &process.listening.tls, site).map_err(Cause::Web)
+}
+
+fn listen(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+    let has_new_addresses = settings.bind != engine.settings().bind;
+    process
+        .listening
+        .change(settings)
+        .map_err(|_| if has_new_addresses { Cause::Bind } else { Cause::Port })
+}
+
+fn switch_allocator_thread(change: &Change<'_>) {
+    if instance::owns_process() {
+        allocator::run_in_background(change.settings.allocator_thread);
+    }
+}
+
+/// Records that this replica's clients may have written to it.
+fn note_writable(change: &Change<'_>) {
+    change.engine.primary_link.was_writable.store(true, Ordering::Relaxed);
+}
+
+/// Passes the settings to the parts that keep their own copy of some.
+fn configure(&Change { process, engine, settings }: &Change<'_>) {
+    process.links.identity.configure(engine, settings);
+    group::configure(engine, process.links, settings);
+    crash::configure(settings.crash_log);
+    log::configure(settings);
+}
+
+/// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.
+fn switch_aof(&Change { process, engine, settings }: &Change<'_>) {
+    let aof = process.aof;
+    let now_s = process.clock.now().steady_ms / 1000;
+    if !settings.append_only {
+        aof.switch_off(engine);
+    } else if !aof.is_on()
+        && let Some(claim) = engine.saves.try_claim(Work::Rewrite, now_s)
+    {
+        // A failure is in the log and in INFO, and the task `keep-aof` tries again.
+        drop(process.start_rewrite(engine, claim, After::Written));
+    } else if !aof.is_on() && engine.saves.running() != Some(Work::Rewrite) {
+        engine.saves.change(|state| state.rewrite_scheduled = true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_directives_name_exactly_the_actions_that_exist() {
+        let named = BTreeSet::from_iter(Id::all().flat_map(|id| id.directive().actions));
+        let needing_a_name = ACTIONS.iter().filter(|(_, action)| !matches!(action, Always(_)));
+        assert_eq!(named, needing_a_name.map(|(name, _)| name).collect());
+    }
+
+    #[test]
+    fn no_action_can_fail_after_one_that_cannot_be_undone() {
+        assert!(ACTIONS.is_sorted_by_key(|(_, action)| !matches!(action, Fallible(_))));
+    }
+}
