@@ -10,9 +10,12 @@
 //! began. So [`Data::finish`] logs its deletion before all effects of that command, in whichever order
 //! the handler has looked keys up and supplied effects.
 
+use std::sync::LazyLock;
+
 use ochre_base::clock::{Millis, Now};
 use ochre_base::compat::{Compat, Readers};
 use ochre_base::slot_set::SlotSet;
+use ochre_config::{Config, Environment, Settings};
 use ochre_keyspace::curve::Use;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
 pub use ochre_keyspace::detach::type_of;
@@ -41,6 +44,9 @@ pub struct Env<'a> {
     pub log: &'a ReplicationLog,
     /// The lazy-free queue for large values.
     pub lazy_free: &'a LazyFree,
+    /// The values of all directives. The other fields have only those that are derived, or that can
+    /// differ for one command.
+    pub settings: &'a Settings,
     /// Size thresholds at which collections change their encoding.
     pub limits: &'a Limits,
     /// The LRU/LFU access clock.
@@ -61,17 +67,10 @@ pub struct Env<'a> {
     pub string_max: usize,
     /// Whether reads skip updating the access clock (CLIENT NO-TOUCH).
     pub no_touch: bool,
-    /// Whether DEL frees values in the background, like UNLINK (`lazyfree-lazy-user-del`).
-    pub lazy_user_del: bool,
-    /// Whether FLUSHDB and FLUSHALL free in the background by default (`lazyfree-lazy-user-flush`).
-    pub lazy_user_flush: bool,
-    /// The server to emulate where messages and names differ.
+    /// The server to emulate where messages and names differ. A part of a query takes its coordinator's.
     pub compat: Compat,
     /// Whether DUMP and MIGRATE payloads compress strings (`rdbcompression`).
     pub compress: bool,
-    /// The target server of DUMP and MIGRATE payloads (`save-format`); `None` for the most
-    /// compatible format.
-    pub save_format: Option<Compat>,
     /// Migrating cluster slots, whose keys are hidden from whole-keyspace commands. `None` outside
     /// cluster mode.
     pub hidden: Option<&'a SlotSet>,
@@ -84,7 +83,47 @@ pub struct Env<'a> {
     pub server: &'a dyn Server,
 }
 
-impl Env<'_> {
+impl<'a> Env<'a> {
+    /// The context for a test of handlers without a server: default settings, and all clocks at `now_ms`.
+    pub fn for_test(
+        shards: &'a Shards,
+        log: &'a ReplicationLog,
+        limits: &'a Limits,
+        now_ms: Millis,
+    ) -> Self {
+        static LAZY_FREE: LazyLock<LazyFree> = LazyLock::new(LazyFree::inline);
+        static SETTINGS: LazyLock<Settings> = LazyLock::new(|| {
+            Settings::of(&Config::new(&Environment { cores: 1, dir: ".".into() }))
+        });
+
+        Self {
+            shards,
+            log,
+            lazy_free: &LAZY_FREE,
+            settings: &SETTINGS,
+            limits,
+            clock: AccessClock::default(),
+            now: Now {
+                unix_ms: now_ms,
+                steady_ms: now_ms,
+                unix_us: now_ms as u64 * 1000,
+                mono_us: 0,
+            },
+            expiry_now: now_ms,
+            keeps_expired: false,
+            is_replayed: false,
+            databases: 16,
+            string_max: 512 << 20,
+            no_touch: false,
+            compat: SETTINGS.compat,
+            compress: SETTINGS.rdb_compression,
+            hidden: None,
+            interest: Interest::default(),
+            user: None,
+            server: &(),
+        }
+    }
+
     /// Whether the command comes from a log: the primary's stream, a file, or an import.
     pub fn is_replay(&self) -> bool {
         self.is_replayed || self.expiry_now == 0
@@ -92,7 +131,7 @@ impl Env<'_> {
 
     /// The servers that may read a DUMP payload.
     pub fn readers(&self) -> Readers {
-        Readers::new(self.save_format, self.compat, self.server.predecessor())
+        Readers::new(self.settings.save_format, self.compat, self.server.predecessor())
     }
 }
 

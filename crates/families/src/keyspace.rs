@@ -337,7 +337,7 @@ fn shard_of_nth_key(sizes: &[usize], mut index: usize) -> Option<usize> {
 /// Whether a flush frees memory in the background. Defaults to `lazyfree-lazy-user-flush`.
 fn is_async(ctx: &Ctx<'_>) -> Result<bool> {
     match ctx.args[1..] {
-        [] => Ok(ctx.data.env.lazy_user_flush),
+        [] => Ok(ctx.data.env.settings.lazyfree.user_flush),
         [word] if is(word, "async") => Ok(true),
         [word] if is(word, "sync") => Ok(false),
         _ => Err(SYNTAX),

@@ -1,13 +1,11 @@
 //! A test bench that runs handlers against a private keyspace, without an engine or sockets.
 
-use ochre_base::clock::Now;
 use ochre_command::Ctx;
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
 use ochre_command::spec::{CommandSpec, Preview};
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
 use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::{Output, Protocol};
@@ -99,39 +97,12 @@ impl Bench {
             let error = ochre_command::outcome::wrong_arity(spec.name);
             return format!("-{error}\r\n").into_bytes();
         }
-        let lazy_free = LazyFree::inline();
-        let now = Now {
-            unix_ms: self.now_ms,
-            steady_ms: self.now_ms,
-            unix_us: self.now_ms as u64 * 1000,
-            mono_us: 0,
-        };
+        let seconds = (self.now_ms / 1000) as u32;
         let env = Env {
-            shards: self.shards,
-            log: &self.log,
-            lazy_free: &lazy_free,
-            limits: &self.limits,
-            clock: AccessClock {
-                lfu: self.lfu,
-                seconds: (self.now_ms / 1000) as u32,
-                ..AccessClock::default()
-            },
-            now,
-            expiry_now: now.unix_ms,
-            keeps_expired: false,
+            clock: AccessClock { lfu: self.lfu, seconds, ..AccessClock::default() },
             is_replayed: self.replays,
-            databases: 16,
-            string_max: 512 << 20,
-            no_touch: false,
-            lazy_user_del: false,
-            lazy_user_flush: false,
             compat: self.compat,
-            compress: true,
-            save_format: None,
-            hidden: None,
-            interest: ochre_keyspace::notify::Interest::default(),
-            user: None,
-            server: &(),
+            ..Env::for_test(self.shards, &self.log, &self.limits, self.now_ms)
         };
         let mut out = Output::default();
         {

@@ -17,7 +17,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("types", &["base"]),
     ("rdb", &["base", "types"]),
     ("keyspace", &["os", "base", "types"]),
-    ("command", &["base", "resp", "types", "keyspace"]),
+    ("command", &["base", "config", "resp", "types", "keyspace"]),
     ("families", &["base", "resp", "types", "rdb", "keyspace", "command"]),
     ("array", &["base", "types", "keyspace", "command"]),
     ("json", &["base", "types", "keyspace", "command"]),

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ochre_base::clock::Now;
 use ochre_command::Key;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
-use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
 use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::Protocol;
@@ -584,29 +581,7 @@ fn expired_fields_are_dropped_in_batches() {
         let mut work = PendingEffects::new(1);
         let mut locked = shards.lock_all();
         let limits = Limits { hash_max_listpack_entries: entries, ..Limits::default() };
-        let env = Env {
-            shards,
-            log: &log,
-            lazy_free: &LazyFree::inline(),
-            limits: &limits,
-            clock: AccessClock::default(),
-            now: Now { unix_ms: 1000, ..Now::default() },
-            expiry_now: 1000,
-            keeps_expired: false,
-            is_replayed: false,
-            databases: 16,
-            string_max: 512 << 20,
-            no_touch: false,
-            lazy_user_del: false,
-            lazy_user_flush: false,
-            compat: ochre_base::compat::Compat::Redis72,
-            compress: true,
-            save_format: None,
-            hidden: None,
-            interest: ochre_keyspace::notify::Interest::default(),
-            user: None,
-            server: &(),
-        };
+        let env = Env::for_test(shards, &log, &limits, 1000);
         let mut data = Data { locked: &mut locked, db: 0, env: &env, work: &mut work, keys: &[] };
         let key = Key::new(b"h");
         assert_eq!(drop_expired_fields(&mut data, key, 9), 0);
@@ -626,7 +601,7 @@ fn expired_fields_are_dropped_in_batches() {
         assert_eq!(drop_expired_fields(&mut data, key, 3), 0);
         assert_eq!(data.work.counts.expired_fields, 4);
         assert_eq!(data.work.effects.len(), 2);
-        let later = Env { now: Now { unix_ms: 2000, ..Now::default() }, expiry_now: 2000, ..env };
+        let later = Env::for_test(shards, &log, &limits, 2000);
         let mut data = Data { env: &later, ..data };
         assert_eq!(drop_expired_fields(&mut data, key, 100), 6);
         assert!(data.peek(key).is_none());

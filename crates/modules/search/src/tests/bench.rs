@@ -1,12 +1,10 @@
 //! Runs commands on a private keyspace with its search service, without an engine or threads.
 
-use ochre_base::clock::Now;
 use ochre_command::data::{Data, Env};
 use ochre_command::module::Service;
 use ochre_command::pending::PendingEffects;
 use ochre_command::server::Server;
 use ochre_command::{Ctx, Reply};
-use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
 use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::Protocol;
@@ -66,29 +64,10 @@ impl Bench {
         let mut specs =
             crate::MODULE.commands.iter().chain(ochre_families::TABLES).copied().flatten();
         let spec = specs.find(|spec| ochre_command::args::is(args[0], spec.name)).unwrap();
-        let unix_ms = self.now_ms;
+        let limits = Limits::default();
         let env = Env {
-            shards: self.shards,
-            log: &self.log,
-            lazy_free: &LazyFree::inline(),
-            limits: &Limits::default(),
-            clock: Default::default(),
-            now: Now { unix_ms, steady_ms: unix_ms, unix_us: unix_ms as u64 * 1000, mono_us: 0 },
-            expiry_now: unix_ms,
-            keeps_expired: false,
-            is_replayed: false,
-            databases: 1,
-            string_max: 512 << 20,
-            no_touch: false,
-            lazy_user_del: false,
-            lazy_user_flush: false,
-            compat: ochre_base::compat::Compat::Redis8,
-            compress: true,
-            save_format: None,
-            hidden: None,
-            interest: Default::default(),
-            user: None,
             server: &self.services,
+            ..Env::for_test(self.shards, &self.log, &limits, self.now_ms)
         };
         let mut out = Vec::new();
         let locked = &mut self.shards.lock_all();
