@@ -201,9 +201,9 @@ pub fn type_of(stored: &Stored<'_>) -> Type {
                 Type::String
             }
             Kind::List => Type::List,
-            Kind::Hash | Kind::HashEx | Kind::HashNamedLarge | Kind::HashExNamedLarge => Type::Hash,
-            Kind::Ints | Kind::Set | Kind::SetNamedLarge => Type::Set,
-            Kind::Zset | Kind::ZsetNamedLarge => Type::Zset,
+            Kind::Hash(_) | Kind::HashEx(_) => Type::Hash,
+            Kind::Ints | Kind::Set(_) => Type::Set,
+            Kind::Zset(_) => Type::Zset,
         },
     }
 }

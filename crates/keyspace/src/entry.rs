@@ -1,83 +1,104 @@
 //! The entry: one key with its value, or the value's index, in one arena block.
 //!
 //! ```text
-//! 0      kind (low 4 bits), expiry form (bits 4..6: 0 none, 1 five bytes, 2 eight bytes), snapshot
-//!        mark (bit 6: see `snapshot`)
+//! 0      bits 0..6  the kind and the form of the expiry, as `21 * form + code of the kind`
+//!        bit 6      the snapshot's mark: see `snapshot`
+//!        bit 7      zero; kept for a key that eviction spares
 //! 1..4   access clock, 24 bits, little endian: LRU clock or LFU counter (see `evict`)
 //! 4..    key length (LEB128), key
-//!        expiry: 5 bytes of milliseconds since EXPIRY_BASE, or 8 bytes of Unix milliseconds
+//!        expiry: absent (form 0), 5 bytes of milliseconds since EXPIRY_BASE (1), or 8 of Unix time (2)
 //!        value length (LEB128; absent for objects, whose value is a 4-byte index), value
 //! ```
+//!
+//! Three forms would waste a quarter of two bits of their own. Sharing six bits with the kind gives 21 codes
+//! instead of 16, without a larger entry. Six are free: enough for small sets with TTLs and for compressed
+//! hashes, each under both [`Named`] encodings.
 //!
 //! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only
 //! parse and write bytes; blocks and tables belong to [`crate::db`].
 
 use ochre_base::clock::{Millis, has_expired};
+use ochre_types::form::Named::{self, Large, Small};
 
 /// Epoch of five-byte expiries: 2020-01-01T00:00:00Z. They reach until 2054.
 const EXPIRY_BASE: Millis = 1_577_836_800_000;
-const KIND_MASK: u8 = 0x0F;
-const EXPIRY_SHIFT: u8 = 4;
-const EXPIRY_MASK: u8 = 0b11;
+/// The bits of the first byte that have the kind and the form of the expiry.
+const SHAPE: u8 = 0b11_1111;
+/// Number of the codes for kinds.
+const CODES: u8 = 21;
 const MARK: u8 = 1 << 6;
 /// Offset of the key's length.
 const KEY_LEN_AT: usize = 4;
 
-/// A value's type and in-memory representation.
+/// A value's type and in-memory representation. A small collection has the encoding that it reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
 pub enum Kind {
     /// A string stored as plain bytes.
-    Bytes = 0,
+    Bytes,
     /// A string's bytes after APPEND or SETRANGE: reported as `raw` whatever its length.
-    RawBytes = 1,
+    RawBytes,
     /// A string that is a canonical 64-bit integer, as 1, 2, 4 or 8 bytes.
-    Int = 2,
-    /// A small list: packed elements.
-    List = 3,
-    /// A small hash: packed fields and values.
-    Hash = 4,
-    /// A small hash with field TTLs.
-    HashEx = 5,
-    /// A small set of integers.
-    Ints = 6,
-    /// A small set of strings.
-    Set = 7,
-    /// A small sorted set.
-    Zset = 8,
-    /// A large value: the index of an object.
-    Object = 9,
-    /// A small hash that reports the encoding of a large one: see `ochre_types::form`.
-    HashNamedLarge = 10,
-    /// A small hash with field TTLs that reports the encoding of a large one.
-    HashExNamedLarge = 11,
-    /// A small set of strings that reports the encoding of a large one.
-    SetNamedLarge = 12,
-    /// A small sorted set that reports the encoding of a large one.
-    ZsetNamedLarge = 13,
+    Int,
     /// A compressed string: see [`crate::compression`].
-    Compressed = 14,
+    Compressed,
+    /// A large value: the index of an object.
+    Object,
+    /// A small list: packed elements.
+    List,
+    /// A small set of integers.
+    Ints,
+    /// A small hash: packed fields and values.
+    Hash(Named),
+    /// A small hash with field TTLs.
+    HashEx(Named),
+    /// A small set of strings.
+    Set(Named),
+    /// A small sorted set.
+    Zset(Named),
 }
 
+/// All kinds, in the order of their codes.
+#[rustfmt::skip]
+const KINDS: &[Kind] = &[
+    Kind::Bytes, Kind::RawBytes, Kind::Int, Kind::Compressed, Kind::Object, Kind::List, Kind::Ints,
+    Kind::Hash(Small), Kind::Hash(Large),
+    Kind::HashEx(Small), Kind::HashEx(Large),
+    Kind::Set(Small), Kind::Set(Large),
+    Kind::Zset(Small), Kind::Zset(Large),
+];
+
+/// The kind for each value of the [`SHAPE`] bits. Reading it is quicker than a division.
+const KIND_OF_SHAPE: [Option<Kind>; SHAPE as usize + 1] = {
+    assert!(KINDS.len() <= CODES as usize);
+    let mut kinds = [None; SHAPE as usize + 1];
+    let mut shape = 0;
+    while shape < 3 * CODES {
+        let code = shape % CODES;
+        if (code as usize) < KINDS.len() {
+            assert!(KINDS[code as usize].code() == code);
+            kinds[shape as usize] = Some(KINDS[code as usize]);
+        }
+        shape += 1;
+    }
+    kinds
+};
+
 impl Kind {
-    /// Decodes the kind from the low four bits.
-    pub fn from_bits(bits: u8) -> Self {
-        match bits & KIND_MASK {
-            0 => Self::Bytes,
-            1 => Self::RawBytes,
-            2 => Self::Int,
-            3 => Self::List,
-            4 => Self::Hash,
-            5 => Self::HashEx,
-            6 => Self::Ints,
-            7 => Self::Set,
-            8 => Self::Zset,
-            10 => Self::HashNamedLarge,
-            11 => Self::HashExNamedLarge,
-            12 => Self::SetNamedLarge,
-            13 => Self::ZsetNamedLarge,
-            14 => Self::Compressed,
-            _ => Self::Object,
+    /// The kind's index in [`KINDS`].
+    #[inline(always)]
+    const fn code(self) -> u8 {
+        match self {
+            Self::Bytes => 0,
+            Self::RawBytes => 1,
+            Self::Int => 2,
+            Self::Compressed => 3,
+            Self::Object => 4,
+            Self::List => 5,
+            Self::Ints => 6,
+            Self::Hash(named) => 7 + named as u8,
+            Self::HashEx(named) => 9 + named as u8,
+            Self::Set(named) => 11 + named as u8,
+            Self::Zset(named) => 13 + named as u8,
         }
     }
 }
@@ -162,7 +183,7 @@ impl<'a> Entry<'a> {
     /// Parses the entry at the start of `bytes`.
     #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Self {
-        let kind = Kind::from_bits(bytes[0]);
+        let kind = Self::kind_of(bytes);
         let access = u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0]);
 
         let mut at = KEY_LEN_AT;
@@ -170,9 +191,9 @@ impl<'a> Entry<'a> {
         let key = &bytes[at..at + key_len];
         at += key_len;
 
-        let expiry = match bytes[0] >> EXPIRY_SHIFT & EXPIRY_MASK {
-            0 => None,
-            1 => {
+        let expiry = match bytes[0] & SHAPE {
+            shape if shape < CODES => None,
+            shape if shape < 2 * CODES => {
                 let mut wide = [0u8; 8];
                 wide[..5].copy_from_slice(&bytes[at..at + 5]);
                 at += 5;
@@ -222,10 +243,22 @@ impl<'a> Entry<'a> {
         u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0])
     }
 
+    /// Reads an entry's kind without parsing the rest.
+    ///
+    /// # Panics
+    /// If no kind has that code. Only this module writes entries, so the memory would be corrupt.
+    #[inline(always)]
+    pub fn kind_of(bytes: &[u8]) -> Kind {
+        let Some(kind) = KIND_OF_SHAPE[usize::from(bytes[0] & SHAPE)] else {
+            unreachable!("an entry has an unknown kind")
+        };
+        kind
+    }
+
     /// Whether the entry has an expiry.
     #[inline]
     pub fn expires(bytes: &[u8]) -> bool {
-        bytes[0] >> EXPIRY_SHIFT & EXPIRY_MASK != 0
+        bytes[0] & SHAPE >= CODES
     }
 
     /// The slab index of a large value.
@@ -296,7 +329,7 @@ fn write_after_key(
     value: &[u8],
 ) {
     let (form, wide) = expiry_form(expiry);
-    bytes[0] = kind as u8 | form << EXPIRY_SHIFT;
+    bytes[0] = CODES * form + kind.code();
     set_access(bytes, access);
     if let Some(expiry) = expiry {
         let stored = if form == 1 { expiry - EXPIRY_BASE } else { expiry };
@@ -318,6 +351,12 @@ pub(crate) fn replace_value(bytes: &mut [u8], kind: Kind, value: &[u8]) {
     let at = KEY_LEN_AT + len_bytes(key.len()) + key.len();
     write_after_key(bytes, at, kind, access, expiry, value);
     set_mark(bytes, mark);
+}
+
+/// Changes the kind of the entry at `bytes` to one with the same layout.
+#[inline]
+pub(crate) fn set_kind(bytes: &mut [u8], kind: Kind) {
+    bytes[0] = bytes[0] - Entry::kind_of(bytes).code() + kind.code();
 }
 
 /// Reads the bit that shows whether a snapshot has copied the entry at `bytes`.
@@ -376,7 +415,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn kinds() -> impl Strategy<Value = Kind> {
-        (0u8..15).prop_map(Kind::from_bits)
+        proptest::sample::select(KINDS)
     }
 
     proptest! {
@@ -402,7 +441,9 @@ mod tests {
             prop_assert_eq!(entry.access, access);
             prop_assert_eq!(entry.key, &key[..]);
             prop_assert_eq!(entry.expiry, expiry);
+            prop_assert_eq!(Entry::expires(&bytes), expiry.is_some());
             prop_assert_eq!(mark_of(&bytes), mark);
+            prop_assert_eq!(bytes[0] >> 7, 0, "the last bit stays free");
             prop_assert_eq!(entry.value, value);
             prop_assert_eq!(entry.bytes.len(), parts.size());
             prop_assert!(Entry::has_key(&bytes, &key));
@@ -419,6 +460,12 @@ mod tests {
             let mut buffer = [0; 8];
             prop_assert_eq!(int_value(int_bytes(n >> shift, &mut buffer)), n >> shift);
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "unknown kind")]
+    fn an_unknown_kind_is_not_taken_for_an_object() {
+        Entry::parse(&[KINDS.len() as u8; 64]);
     }
 
     #[test]

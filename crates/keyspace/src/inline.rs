@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ochre_base::num::format_i64;
-use ochre_types::form::Named;
 use ochre_types::hash::{Hash, HashRef};
 use ochre_types::list::{List, ListRef};
 use ochre_types::set::{Set, SetRef};
@@ -17,15 +16,11 @@ use crate::entry::{Kind, int_value};
 pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
     Some(match value {
         Value::List(list) => (Kind::List, list.as_packed()?),
-        Value::Hash(Hash::Packed(bytes, Named::Small)) => (Kind::Hash, bytes),
-        Value::Hash(Hash::Packed(bytes, Named::Large)) => (Kind::HashNamedLarge, bytes),
-        Value::Hash(Hash::PackedEx(bytes, Named::Small)) => (Kind::HashEx, bytes),
-        Value::Hash(Hash::PackedEx(bytes, Named::Large)) => (Kind::HashExNamedLarge, bytes),
+        Value::Hash(Hash::Packed(bytes, named)) => (Kind::Hash(*named), bytes),
+        Value::Hash(Hash::PackedEx(bytes, named)) => (Kind::HashEx(*named), bytes),
         Value::Set(Set::Ints(bytes)) => (Kind::Ints, bytes),
-        Value::Set(Set::Packed(bytes, Named::Small)) => (Kind::Set, bytes),
-        Value::Set(Set::Packed(bytes, Named::Large)) => (Kind::SetNamedLarge, bytes),
-        Value::Zset(Zset::Packed(bytes, Named::Small)) => (Kind::Zset, bytes),
-        Value::Zset(Zset::Packed(bytes, Named::Large)) => (Kind::ZsetNamedLarge, bytes),
+        Value::Set(Set::Packed(bytes, named)) => (Kind::Set(*named), bytes),
+        Value::Zset(Zset::Packed(bytes, named)) => (Kind::Zset(*named), bytes),
         Value::Hash(Hash::Table(_)) | Value::Set(Set::Table(_)) | Value::Zset(Zset::Tree(_)) => {
             return None;
         }
@@ -43,15 +38,11 @@ pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
             Value::Str(Arc::new(format_i64(int_value(&bytes), &mut text).to_vec()))
         }
         Kind::List => Value::List(List::from_packed(bytes)),
-        Kind::Hash => Value::Hash(Hash::Packed(bytes, Named::Small)),
-        Kind::HashNamedLarge => Value::Hash(Hash::Packed(bytes, Named::Large)),
-        Kind::HashEx => Value::Hash(Hash::PackedEx(bytes, Named::Small)),
-        Kind::HashExNamedLarge => Value::Hash(Hash::PackedEx(bytes, Named::Large)),
+        Kind::Hash(named) => Value::Hash(Hash::Packed(bytes, named)),
+        Kind::HashEx(named) => Value::Hash(Hash::PackedEx(bytes, named)),
         Kind::Ints => Value::Set(Set::Ints(bytes)),
-        Kind::Set => Value::Set(Set::Packed(bytes, Named::Small)),
-        Kind::SetNamedLarge => Value::Set(Set::Packed(bytes, Named::Large)),
-        Kind::Zset => Value::Zset(Zset::Packed(bytes, Named::Small)),
-        Kind::ZsetNamedLarge => Value::Zset(Zset::Packed(bytes, Named::Large)),
+        Kind::Set(named) => Value::Set(Set::Packed(bytes, named)),
+        Kind::Zset(named) => Value::Zset(Zset::Packed(bytes, named)),
     }
 }
 
@@ -71,10 +62,8 @@ impl<'a> Stored<'a> {
     #[inline]
     pub fn hash(self) -> Option<HashRef<'a>> {
         Some(match self {
-            Self::Inline(Kind::Hash, bytes) => HashRef::Packed(bytes, Named::Small),
-            Self::Inline(Kind::HashNamedLarge, bytes) => HashRef::Packed(bytes, Named::Large),
-            Self::Inline(Kind::HashEx, bytes) => HashRef::PackedEx(bytes, Named::Small),
-            Self::Inline(Kind::HashExNamedLarge, bytes) => HashRef::PackedEx(bytes, Named::Large),
+            Self::Inline(Kind::Hash(named), bytes) => HashRef::Packed(bytes, named),
+            Self::Inline(Kind::HashEx(named), bytes) => HashRef::PackedEx(bytes, named),
             Self::Object(Value::Hash(hash)) => hash.view(),
             _ => return None,
         })
@@ -85,8 +74,7 @@ impl<'a> Stored<'a> {
     pub fn set(self) -> Option<SetRef<'a>> {
         Some(match self {
             Self::Inline(Kind::Ints, bytes) => SetRef::Ints(bytes),
-            Self::Inline(Kind::Set, bytes) => SetRef::Packed(bytes, Named::Small),
-            Self::Inline(Kind::SetNamedLarge, bytes) => SetRef::Packed(bytes, Named::Large),
+            Self::Inline(Kind::Set(named), bytes) => SetRef::Packed(bytes, named),
             Self::Object(Value::Set(set)) => set.view(),
             _ => return None,
         })
@@ -96,8 +84,7 @@ impl<'a> Stored<'a> {
     #[inline]
     pub fn zset(self) -> Option<ZsetRef<'a>> {
         Some(match self {
-            Self::Inline(Kind::Zset, bytes) => ZsetRef::Packed(bytes, Named::Small),
-            Self::Inline(Kind::ZsetNamedLarge, bytes) => ZsetRef::Packed(bytes, Named::Large),
+            Self::Inline(Kind::Zset(named), bytes) => ZsetRef::Packed(bytes, named),
             Self::Object(Value::Zset(zset)) => zset.view(),
             _ => return None,
         })

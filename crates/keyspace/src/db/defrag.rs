@@ -115,7 +115,7 @@ impl Db {
         {
             for number in page.live.iter() {
                 let bytes = &mut page.bytes[number * page.step..];
-                if Kind::from_bits(bytes[0]) == Kind::Object
+                if Entry::kind_of(bytes) == Kind::Object
                     && let Some(index) = self.objects.lower(Entry::parse(bytes).object())
                 {
                     replace_value(bytes, Kind::Object, &index.to_le_bytes());

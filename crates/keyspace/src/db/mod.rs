@@ -32,7 +32,7 @@ use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
 
 use crate::compression::{Compressed, Dictionary};
-use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
+use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access, set_kind};
 use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
 use crate::snapshot::{Opens, Ticket, Walk};
@@ -300,10 +300,7 @@ impl Db {
                 self.opens.get_or_insert_default().insert(object, ticket);
                 return self.write_object(key, slot, object, expiry, access);
             }
-            NewValue::Detached(Detached::Inline(
-                kind @ (Kind::HashEx | Kind::HashExNamedLarge),
-                bytes,
-            )) => {
+            NewValue::Detached(Detached::Inline(kind @ Kind::HashEx(_), bytes)) => {
                 // `put_whole` enters the new key into the index of expiring fields.
                 let value = from_inline(kind, bytes);
                 return self.put_whole(key, slot, value, expiry, access);
@@ -600,7 +597,7 @@ impl Db {
         let range = entry.bytes.len() - entry.value.len()..entry.bytes.len();
         let bytes = self.arena.bytes_mut(block);
         // OBJECT ENCODING reports a string that was changed in place as `raw`.
-        bytes[0] = bytes[0] & !0x0F | Kind::RawBytes as u8;
+        set_kind(bytes, Kind::RawBytes);
         Some(&mut bytes[range])
     }
 

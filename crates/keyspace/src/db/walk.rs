@@ -28,7 +28,7 @@ fn mark_page(page: &mut Page<'_>, mark: bool, objects: &mut Vec<Ref>) -> bool {
         let entry = &mut page.bytes[number * page.step..];
         if mark_of(entry) == mark {
             page.live.remove(number);
-        } else if Kind::from_bits(entry[0]) != Kind::Object {
+        } else if Entry::kind_of(entry) != Kind::Object {
             set_mark(entry, mark);
         } else {
             page.live.remove(number);
