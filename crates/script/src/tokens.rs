@@ -46,16 +46,6 @@ impl Malformed {
     }
 }
 
-/// Splits a script into tokens. Fails with the rest of the text where it is not valid Lua 5.1.
-pub(crate) fn tokens(code: &[u8]) -> Result<Vec<Token<'_>>, &[u8]> {
-    let mut lexer = Lexer::new(code);
-    let mut all = Vec::new();
-    while let Some(token) = lexer.read().map_err(|_| lexer.rest)? {
-        all.push(token);
-    }
-    Ok(all)
-}
-
 /// Reads one token after the other.
 pub(crate) struct Lexer<'a> {
     rest: &'a [u8],

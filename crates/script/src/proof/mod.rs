@@ -1,7 +1,7 @@
 //! Static analysis that proves a script or function touches only its declared keys. Such code locks
 //! only these keys and runs concurrently.
 //!
-//! The analysis is conservative: any unrecognized construct fails the proof. `parser` collects the
+//! The analysis is conservative: any unrecognized construct fails the proof. `facts` collects the
 //! commands in the text and the uses of each variable. This module then checks that every argument
 //! in a key position is an element of the key list, or a local that only ever holds one. The key
 //! list is KEYS in a script and the callback's first parameter in a library. It must not be written
@@ -19,8 +19,7 @@
 //!
 //! Costs: O(text), once for each script or library.
 
-mod expression;
-mod parser;
+mod facts;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +27,8 @@ use std::sync::Arc;
 
 use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 
-use self::parser::{Command, Facts, FunctionId, Value, VariableId};
+use self::facts::{Command, Facts, FunctionId, Value, VariableId};
+use crate::source;
 use crate::vm::Entry;
 
 /// Finds the spec of a command by its name and its first argument. A command with subcommands has
@@ -162,8 +162,10 @@ impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
     fn new(code: &'t [u8], entry: Entry, lookup: Lookup<'l, 's>) -> Result<Self, ProofError> {
         let breaks = memchr::memchr_iter(b'\n', code).take(LINES_MAX);
         let lines = Lines(breaks.map(|at| code.as_ptr().addr() + at).collect());
-        let unreadable = |part| ProofError { line: lines.of(part), reason: UNREADABLE };
-        let facts = parser::parse(code, entry).map_err(unreadable)?;
+        let unreadable = |line| ProofError { line, reason: UNREADABLE };
+        let chunk = source::tree_of(code).map_err(unreadable)?;
+        let facts = facts::collect(&chunk, entry).map_err(|name| unreadable(lines.of(name)))?;
+
         let mut flags = Flags::empty();
         for command in &facts.commands {
             flags |= spec_of(command, lookup).map_or(Flags::empty(), |spec| spec.flags);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::lua::NO_MEMORY;
 use crate::numbers::before_nul;
 use crate::tokens::Malformed;
 
@@ -25,6 +26,8 @@ pub(super) enum Problem {
     NoLoop,
     NoVarargs,
     TooDeep,
+    /// The syntax tree exceeds the memory budget of the command.
+    NoMemory,
     /// The function that begins on `line` exceeds a limit. The top level has line 0.
     TooMany {
         what: &'static str,
@@ -49,6 +52,7 @@ impl fmt::Display for Problem {
             Self::AmbiguousCall => f.write_str("ambiguous syntax (function call x new statement)"),
             Self::NoLoop => f.write_str("no loop to break"),
             Self::NoVarargs => f.write_str("cannot use '...' outside a vararg function"),
+            Self::NoMemory => f.write_str(NO_MEMORY),
             Self::TooDeep => f.write_str("chunk has too many syntax levels"),
             Self::TooMany { what, limit, line: 0 } => {
                 write!(f, "main function has more than {limit} {what}")
@@ -72,6 +76,10 @@ pub(super) struct SyntaxError {
 impl SyntaxError {
     /// The error message for a chunk with this name.
     pub(super) fn message(&self, name: &[u8]) -> Vec<u8> {
+        if matches!(self.problem, Problem::NoMemory) {
+            return NO_MEMORY.into();
+        }
+
         let near = match (self.problem, self.near.as_slice()) {
             (Problem::TooDeep | Problem::TooMany { .. }, _) | (_, [0]) => Vec::new(),
             (_, []) => b" near '<eof>'".to_vec(),

@@ -2,6 +2,7 @@
 
 use super::error::Problem;
 use super::parser::{Height, Parsed, Parser};
+use super::tree::{Expression, Suffix};
 use crate::tokens::Token;
 
 /// The precedence of `not`, `#` and the sign.
@@ -31,18 +32,11 @@ fn precedence(word: &[u8]) -> u8 {
 impl Parser<'_> {
     /// Parses one or more expressions separated by commas.
     pub(super) fn expressions(&mut self) -> Parsed {
-        Ok(self.counted_expressions()?.1)
-    }
-
-    /// Like [`Parser::expressions`], and also returns their number.
-    pub(super) fn counted_expressions(&mut self) -> Parsed<(usize, Height)> {
-        let mut count = 1;
         let mut height = self.expression()?;
         while self.eat(",")? {
-            count += 1;
             height = height.max(self.expression()?);
         }
-        Ok((count, height))
+        Ok(height)
     }
 
     pub(super) fn expression(&mut self) -> Parsed {
@@ -52,6 +46,7 @@ impl Parser<'_> {
     /// Parses an expression up to the first operator whose precedence is `floor` or lower.
     fn operators_above(&mut self, floor: u8) -> Parsed {
         self.nested(|parser| {
+            let first = parser.operands.len();
             let mut height = parser.operand()?;
             while precedence(parser.word()) > floor {
                 let operator = parser.word();
@@ -61,6 +56,11 @@ impl Parser<'_> {
                 let right_floor = precedence(operator) - u8::from(is_right_associative);
                 height = 1 + height.max(parser.operators_above(right_floor)?);
             }
+
+            if parser.operands.len() > first + 1 {
+                let operands = parser.operands.split_off(first);
+                parser.operands.push(Expression::Operation(operands));
+            }
             Ok(height)
         })
     }
@@ -68,18 +68,32 @@ impl Parser<'_> {
     fn operand(&mut self) -> Parsed {
         match self.token {
             Some(Token::Text(_) | Token::Number(_) | Token::Name(b"nil" | b"true" | b"false")) => {
+                self.operands.push(match self.token {
+                    Some(Token::Text(Some(text))) => Expression::Text(text),
+                    Some(Token::Number(number)) => Expression::Number(number),
+                    _ => Expression::Constant,
+                });
                 self.accept()?;
                 Ok(1)
             }
             Some(Token::Name(b"not") | Token::Sign(b"-" | b"#")) => {
+                let is_length = self.word() == b"#";
                 self.accept()?;
-                Ok(1 + self.operators_above(UNARY)?)
+                let height = self.operators_above(UNARY)?;
+                let operand = self.last_node();
+                self.operands.push(if is_length {
+                    Expression::Length(operand.into())
+                } else {
+                    Expression::Operation(vec![operand])
+                });
+                Ok(1 + height)
             }
             Some(Token::Sign(b"...")) if !self.function.has_varargs => {
                 self.fail(Problem::NoVarargs)
             }
             Some(Token::Sign(b"...")) => {
                 self.function.uses_varargs = true;
+                self.operands.push(Expression::Varargs);
                 self.accept()?;
                 Ok(1)
             }
@@ -97,26 +111,31 @@ impl Parser<'_> {
         self.expect("{")?;
 
         let mut height = 0;
+        let mut fields = Vec::new();
         while self.word() != b"}" {
+            let mut name = None;
             if self.word() == b"[" {
                 height = height.max(self.index()?);
+                fields.push((None, self.last_node()));
                 self.expect("=")?;
             } else if self.sees_name() {
                 let second = self.lexer.peek();
                 self.is_call_certain = second == Some(Token::Sign(b"("));
                 if second == Some(Token::Sign(b"=")) {
-                    self.name()?;
+                    name = Some(self.name()?);
                     self.expect("=")?;
                 }
             }
 
             height = height.max(self.expression()?);
+            fields.push((name, self.last_node()));
             if !self.eat(",")? && !self.eat(";")? {
                 break;
             }
         }
 
         self.close("{", "}", line)?;
+        self.operands.push(Expression::Table(fields));
         Ok(1 + height)
     }
 
@@ -130,25 +149,40 @@ impl Parser<'_> {
     /// Parses a name or parenthesized expression, and the fields, indices and calls after it.
     pub(super) fn suffixed(&mut self) -> Parsed<(Kind, Height)> {
         let (mut kind, mut height) = self.primary()?;
+        let mut suffixes = Vec::new();
         loop {
             (kind, height) = match self.token {
                 Some(Token::Sign(b".")) => {
                     self.accept()?;
-                    self.name()?;
+                    suffixes.push(Suffix::Field(self.name()?));
                     (Kind::Variable, 1 + height)
                 }
-                Some(Token::Sign(b"[")) => (Kind::Variable, 1 + height.max(self.index()?)),
+                Some(Token::Sign(b"[")) => {
+                    let inner = self.index()?;
+                    suffixes.push(Suffix::Index(self.last_node()));
+                    (Kind::Variable, 1 + height.max(inner))
+                }
                 Some(Token::Sign(b":")) => {
                     self.accept()?;
                     self.name()?;
-                    (Kind::Call, 2 + height.max(self.arguments()?))
+                    let (arguments, inner) = self.nodes_of(Self::arguments)?;
+                    suffixes.push(Suffix::Method(arguments));
+                    (Kind::Call, 2 + height.max(inner))
                 }
                 Some(Token::Sign(b"(" | b"{") | Token::Text(_)) => {
-                    (Kind::Call, 1 + height.max(self.arguments()?))
+                    let (arguments, inner) = self.nodes_of(Self::arguments)?;
+                    suffixes.push(Suffix::Call(arguments));
+                    (Kind::Call, 1 + height.max(inner))
                 }
-                _ => return Ok((kind, height)),
+                _ => break,
             };
         }
+
+        if !suffixes.is_empty() {
+            let base = self.last_node();
+            self.operands.push(Expression::Suffixed(base.into(), suffixes));
+        }
+        Ok((kind, height))
     }
 
     fn primary(&mut self) -> Parsed<(Kind, Height)> {
@@ -161,8 +195,9 @@ impl Parser<'_> {
         if !self.eat("(")? {
             return self.fail(Problem::UnexpectedSymbol);
         }
-        let height = self.expression()?;
+        let (inner, height) = self.nodes_of(Self::expression)?;
         self.close("(", ")", line)?;
+        self.operands.push(Expression::Operation(inner));
         Ok((Kind::Parenthesized, 1 + height))
     }
 

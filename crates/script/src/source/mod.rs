@@ -18,12 +18,15 @@
 //! root, shares closures, and calls its own versions of library functions. It also needs exponential
 //! time for some texts.
 //!
+//! The same parser builds the [`tree`] that [`crate::proof`] walks, so the two agree on every scope.
+//!
 //! Failure: a syntax error has the message of Lua 5.1. Costs: O(text).
 
 mod error;
 mod expression;
 mod parser;
 mod statement;
+pub(crate) mod tree;
 
 use ochre_base::token;
 
@@ -64,7 +67,7 @@ impl Checked {
 pub(crate) fn compile(stack: &mut Stack<'_>, code: &[u8], name: &[u8]) -> Result<(), Vec<u8>> {
     crate::luau::add_steps(code.len() / 16);
     token::reserve(4 * code.len()).map_err(|_| NO_MEMORY)?;
-    let checked = parser::translate(code).map_err(|error| error.message(name))?;
+    let (checked, _) = parser::parse(code).map_err(|error| error.message(name))?;
 
     // The compiler's memory comes from the system's allocator, which has no limit.
     let needed = checked.tokens.saturating_mul(TOKEN_BYTES) + 4 * checked.text.len();
@@ -78,6 +81,12 @@ pub(crate) fn compile(stack: &mut Stack<'_>, code: &[u8], name: &[u8]) -> Result
         }
     }
     Ok(())
+}
+
+/// The syntax tree of a script or library. The error is the line at which the parser has stopped.
+pub(crate) fn tree_of(code: &[u8]) -> Result<tree::Chunk<'_>, usize> {
+    token::reserve(4 * code.len()).map_err(|_| 1_usize)?;
+    parser::parse(code).map(|(_, chunk)| chunk).map_err(|error| error.line)
 }
 
 /// Makes the table `arg` of a function with `...`.

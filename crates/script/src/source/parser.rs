@@ -5,9 +5,17 @@
 //! [`LEVELS_MAX`] bounds the parser. A chain such as `a.b.c` needs no recursion here, but makes the
 //! compiler's syntax tree higher. So each rule returns the height of its tree, which [`HEIGHT_MAX`]
 //! bounds.
+//!
+//! A rule for an expression leaves its node on the stack [`Parser::operands`]. The rule that contains it takes
+//! it from there, and a statement takes all that its expressions have left.
+
+use std::ops::Range;
+
+use ochre_base::token;
 
 use super::Checked;
 use super::error::{Problem, SyntaxError};
+use super::tree::{Chunk, Expression, LocalId, Statement};
 use crate::tokens::{KEYWORDS, Lexer, Token};
 
 /// Maximum nesting of blocks and expressions, as in Lua 5.1.
@@ -21,13 +29,16 @@ const HEIGHT_MAX: Height = 1200;
 /// Maximum locals of a function together with those around it. Bounds the cost of resolving a name.
 const SCOPE_MAX: usize = 1000;
 
+/// The memory budget is checked after so many tokens.
+const TOKENS_PER_CHECK: usize = 1024;
+
 /// The height of a syntax tree.
 pub(super) type Height = usize;
 
 pub(super) type Parsed<T = Height> = Result<T, Box<SyntaxError>>;
 
-/// Parses Lua 5.1, and writes it for Luau.
-pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
+/// Parses Lua 5.1. Returns its text for Luau, and its tree.
+pub(super) fn parse(code: &[u8]) -> Parsed<(Checked, Chunk<'_>)> {
     let mut parser = Parser {
         lexer: Lexer::new(code),
         token: None,
@@ -37,6 +48,8 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
         is_call_certain: false,
         levels: 0,
         locals: Vec::new(),
+        declared: 0,
+        operands: Vec::new(),
         function: Function { has_varargs: true, ..Function::default() },
         outer: Vec::new(),
         arg_places: Vec::new(),
@@ -48,10 +61,13 @@ pub(super) fn translate(code: &[u8]) -> Parsed<Checked> {
         return parser.fail(Problem::Expected("<eof>"));
     }
 
-    let Parser { out, tokens, arg_places, .. } = parser;
+    let Parser { out, tokens, arg_places, function, declared, operands, .. } = parser;
+    assert!(operands.is_empty(), "the proof must see every expression");
+    let chunk = Chunk { statements: function.statements, locals: declared };
+
     let needs_pack = !arg_places.is_empty();
     let text = if needs_pack { with_arg(&out, arg_places) } else { out };
-    Ok(Checked { text, tokens, is_prelude: false, needs_pack })
+    Ok((Checked { text, tokens, is_prelude: false, needs_pack }, chunk))
 }
 
 /// Inserts the declarations of `arg`. They use no global, because a script may hide any.
@@ -85,12 +101,13 @@ pub(super) struct ArgPlace {
 /// A local variable in scope.
 pub(super) struct Local<'t> {
     name: &'t [u8],
+    id: LocalId,
     pub(super) is_used: bool,
 }
 
 /// A function whose end has not been read yet.
 #[derive(Default)]
-pub(super) struct Function {
+pub(super) struct Function<'t> {
     /// The first line; 0 for the top level.
     line: usize,
     /// The index of the function's first variable in [`Parser::locals`].
@@ -101,6 +118,7 @@ pub(super) struct Function {
     pub(super) loops: usize,
     pub(super) has_varargs: bool,
     pub(super) uses_varargs: bool,
+    pub(super) statements: Vec<Statement<'t>>,
 }
 
 pub(super) struct Parser<'t> {
@@ -116,9 +134,13 @@ pub(super) struct Parser<'t> {
     levels: usize,
     /// The visible variables, innermost last.
     pub(super) locals: Vec<Local<'t>>,
-    pub(super) function: Function,
+    /// Number of the locals that have been declared so far.
+    pub(super) declared: usize,
+    /// The parsed expressions that are not yet part of another node.
+    pub(super) operands: Vec<Expression<'t>>,
+    pub(super) function: Function<'t>,
     /// The functions around `function`, innermost last.
-    outer: Vec<Function>,
+    outer: Vec<Function<'t>>,
     pub(super) arg_places: Vec<ArgPlace>,
 }
 
@@ -145,6 +167,13 @@ impl<'t> Parser<'t> {
     /// Consumes the next token without writing it.
     pub(super) fn skip(&mut self) -> Parsed<()> {
         self.tokens += 1;
+        // The reservation covers the next growth of the longest list of nodes.
+        if self.tokens.is_multiple_of(TOKENS_PER_CHECK)
+            && token::reserve(self.tokens * size_of::<Statement<'_>>()).is_err()
+        {
+            return self.fail(Problem::NoMemory);
+        }
+
         self.token = self.lexer.read().or_else(|error| self.fail(Problem::Malformed(error)))?;
         Ok(())
     }
@@ -216,6 +245,31 @@ impl<'t> Parser<'t> {
     }
 }
 
+/// The tree.
+impl<'t> Parser<'t> {
+    /// Runs a rule. Returns the nodes of the expressions that it has parsed, and its height.
+    pub(super) fn nodes_of(
+        &mut self,
+        parse: impl FnOnce(&mut Self) -> Parsed,
+    ) -> Parsed<(Vec<Expression<'t>>, Height)> {
+        let first = self.operands.len();
+        let height = parse(self)?;
+        Ok((self.operands.split_off(first), height))
+    }
+
+    /// Takes the node of the expression that has just been parsed.
+    pub(super) fn last_node(&mut self) -> Expression<'t> {
+        self.operands.pop().expect("each expression leaves a node")
+    }
+
+    /// Runs a rule whose expressions are only evaluated.
+    pub(super) fn evaluate(&mut self, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
+        let (nodes, height) = self.nodes_of(parse)?;
+        self.function.statements.push(Statement::Evaluate(nodes));
+        Ok(height)
+    }
+}
+
 /// Scopes and limits.
 impl<'t> Parser<'t> {
     /// Runs `parse` one level deeper. Every recursion of the grammar passes through here.
@@ -251,18 +305,24 @@ impl<'t> Parser<'t> {
         self.limit(in_scope, SCOPE_MAX, "variables in scope")
     }
 
-    pub(super) fn declare(&mut self, names: &[&'t [u8]]) -> Parsed<()> {
+    pub(super) fn declare(&mut self, names: &[&'t [u8]]) -> Parsed<Range<LocalId>> {
         self.check_locals(names.len())?;
-        self.locals.extend(names.iter().map(|name| Local { name, is_used: false }));
-        Ok(())
+        let ids = self.declared..self.declared + names.len();
+        self.declared = ids.end;
+        self.locals.extend(names.iter().zip(ids.clone()).map(|(name, id)| Local {
+            name,
+            id,
+            is_used: false,
+        }));
+        Ok(ids)
     }
 
     /// Accepts the name of a variable, and records its use.
     pub(super) fn variable(&mut self) -> Parsed<()> {
         let name = self.name()?;
-        let Some(index) = self.locals.iter().rposition(|local| local.name == name) else {
-            return Ok(());
-        };
+        let index = self.locals.iter().rposition(|local| local.name == name);
+        self.operands.push(Expression::Name(name, index.map(|index| self.locals[index].id)));
+        let Some(index) = index else { return Ok(()) };
         self.locals[index].is_used = true;
 
         for function in self.outer.iter_mut().chain(std::iter::once(&mut self.function)).rev() {
@@ -283,9 +343,11 @@ impl<'t> Parser<'t> {
         self.outer.push(std::mem::replace(&mut self.function, function));
     }
 
-    pub(super) fn end_function(&mut self) {
+    /// Ends the function, which becomes an operand.
+    pub(super) fn end_function(&mut self, parameters: Range<LocalId>) {
         self.locals.truncate(self.function.first_local);
-        self.function = self.outer.pop().unwrap_or_default();
+        let ended = std::mem::replace(&mut self.function, self.outer.pop().unwrap_or_default());
+        self.operands.push(Expression::Function(parameters, ended.statements));
     }
 }
 

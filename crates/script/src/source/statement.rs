@@ -3,6 +3,7 @@
 use super::error::Problem;
 use super::expression::Kind;
 use super::parser::{ArgPlace, Parsed, Parser};
+use super::tree::Statement;
 
 /// A `for` loop keeps its state in three locals without names.
 const LOOP_STATE: &[&[u8]] = &[b"", b"", b""];
@@ -42,7 +43,7 @@ impl<'t> Parser<'t> {
         } else if self.eat("for")? {
             self.for_loop(line)
         } else if self.eat("while")? {
-            let condition = self.expression()?;
+            let condition = self.evaluate(Self::expression)?;
             Ok(condition.max(self.loop_body("while", line)?))
         } else if self.eat("repeat")? {
             self.repeat_loop(line)
@@ -53,7 +54,11 @@ impl<'t> Parser<'t> {
         } else if self.eat("function")? {
             self.function_statement(line)
         } else if self.eat("return")? {
-            if self.ends_block() || self.word() == b";" { Ok(0) } else { self.expressions() }
+            if self.ends_block() || self.word() == b";" {
+                Ok(0)
+            } else {
+                self.evaluate(Self::expressions)
+            }
         } else if self.eat("break")? {
             if self.function.loops == 0 { self.fail(Problem::NoLoop) } else { Ok(0) }
         } else {
@@ -74,13 +79,18 @@ impl<'t> Parser<'t> {
     fn local(&mut self) -> Parsed {
         if self.eat("function")? {
             let name = self.name()?;
-            self.declare(&[name])?;
-            return self.body(false, self.lexer.line);
+            let ids = self.declare(&[name])?;
+            let (function, height) =
+                self.nodes_of(|parser| parser.body(false, parser.lexer.line))?;
+            self.function.statements.push(Statement::Local(ids, function));
+            return Ok(height);
         }
 
         let names = self.names()?;
-        let height = if self.eat("=")? { self.expressions()? } else { 0 };
-        self.declare(&names)?;
+        let (values, height) =
+            if self.eat("=")? { self.nodes_of(Self::expressions)? } else { (Vec::new(), 0) };
+        let ids = self.declare(&names)?;
+        self.function.statements.push(Statement::Local(ids, values));
         Ok(height)
     }
 
@@ -90,7 +100,7 @@ impl<'t> Parser<'t> {
         let mut branches = 0;
         while branches == 0 || self.eat("elseif")? {
             branches += 1;
-            let condition = self.expression()?;
+            let condition = self.evaluate(Self::expression)?;
             self.expect("then")?;
             height = height.max(branches + condition.max(self.block()?));
         }
@@ -104,18 +114,23 @@ impl<'t> Parser<'t> {
 
     fn for_loop(&mut self, line: usize) -> Parsed {
         let names = self.names()?;
-        let header = if names.len() > 1 || self.word() == b"in" {
+        let is_generic = names.len() > 1 || self.word() == b"in";
+        let (values, header) = if is_generic {
             self.expect("in")?;
-            self.expressions()?
+            self.nodes_of(Self::expressions)?
         } else if self.eat("=")? {
-            self.range()?
+            self.nodes_of(Self::range)?
         } else {
             return self.fail(Problem::ExpectedEither("=", "in"));
         };
 
         let visible = self.locals.len();
         self.declare(LOOP_STATE)?;
-        self.declare(&names)?;
+        let ids = self.declare(&names)?;
+        let statement =
+            if is_generic { Statement::ForIn(ids, values) } else { Statement::Evaluate(values) };
+        self.function.statements.push(statement);
+
         let body = self.loop_body("for", line)?;
         self.locals.truncate(visible);
         Ok(header.max(body))
@@ -149,7 +164,7 @@ impl<'t> Parser<'t> {
         self.close("repeat", "until", line)?;
 
         // The condition sees the locals of the body.
-        let condition = self.expression()?;
+        let condition = self.evaluate(Self::expression)?;
         self.locals.truncate(visible);
         Ok(body.max(condition))
     }
@@ -157,6 +172,7 @@ impl<'t> Parser<'t> {
     /// Parses `function a.b:c() ... end` after its first word.
     fn function_statement(&mut self, line: usize) -> Parsed {
         self.variable()?;
+        let target = self.last_node();
 
         let mut height = 1;
         let mut is_method = false;
@@ -167,12 +183,15 @@ impl<'t> Parser<'t> {
             height += 1;
         }
 
-        Ok(height.max(self.body(is_method, line)?))
+        let (function, body) = self.nodes_of(|parser| parser.body(is_method, line))?;
+        self.function.statements.push(Statement::Assign(vec![target], function));
+        Ok(height.max(body))
     }
 
     /// Parses the parameters and block of a function.
     pub(super) fn body(&mut self, is_method: bool, line: usize) -> Parsed {
         self.begin_function(line);
+        let first_parameter = self.declared;
         if is_method {
             self.declare(&[b"self"])?;
         }
@@ -182,6 +201,8 @@ impl<'t> Parser<'t> {
             self.parameters()?;
         }
         self.expect(")")?;
+        // The implicit `arg` is declared last, and is no argument.
+        let parameters = first_parameter..self.declared - usize::from(self.function.has_varargs);
 
         let offset = self.out.len();
         let height = self.block()?;
@@ -190,7 +211,7 @@ impl<'t> Parser<'t> {
         if self.function.has_varargs && self.locals.last().is_some_and(|arg| arg.is_used) {
             self.arg_places.push(ArgPlace { offset, is_nil: self.function.uses_varargs });
         }
-        self.end_function();
+        self.end_function(parameters);
         Ok(1 + height)
     }
 
@@ -207,22 +228,26 @@ impl<'t> Parser<'t> {
             return self.fail(Problem::ExpectedParameter);
         }
         self.function.has_varargs = true;
-        self.declare(&[b"arg"])
+        self.declare(&[b"arg"]).map(drop)
     }
 
     fn call_or_assignment(&mut self) -> Parsed {
         let start = self.out.len();
         let mut height = 0;
-        let mut targets = 0;
+        let mut targets = Vec::new();
         // The targets that are plain names, each after a comma.
         let mut names = Vec::new();
 
-        while targets == 0 || self.eat(",")? {
+        while targets.is_empty() || self.eat(",")? {
             let name = self.sees_name().then(|| self.word());
             let (kind, target) = self.suffixed()?;
-            self.check_targets(targets)?;
+            let node = self.last_node();
+            self.check_targets(targets.len())?;
             match kind {
-                Kind::Call if targets == 0 => return Ok(target),
+                Kind::Call if targets.is_empty() => {
+                    self.function.statements.push(Statement::Evaluate(vec![node]));
+                    return Ok(target);
+                }
                 Kind::Variable => height = height.max(target),
                 _ => return self.fail(Problem::NotAssignable),
             }
@@ -231,16 +256,16 @@ impl<'t> Parser<'t> {
                 names.push(b',');
                 names.extend_from_slice(name);
             }
-            targets += 1;
+            targets.push(node);
         }
 
         self.expect("=")?;
         let first_value = self.out.len();
-        let (values, value_height) = self.counted_expressions()?;
+        let (values, value_height) = self.nodes_of(Self::expressions)?;
 
         // Luau writes a local before it evaluates the next value, unless a later value names it.
-        if values > 1 && !names.is_empty() {
-            if values >= targets {
+        if values.len() > 1 && !names.is_empty() {
+            if values.len() >= targets.len() {
                 // Surplus names cost no instruction.
                 self.write(&names);
             } else {
@@ -250,6 +275,8 @@ impl<'t> Parser<'t> {
                 self.insert(start, b"({}).x,");
             }
         }
+
+        self.function.statements.push(Statement::Assign(targets, values));
         Ok(height.max(value_height))
     }
 }
