@@ -1,25 +1,17 @@
 //! Ochre and a peer side by side, on one machine, in one run.
 //!
 //! ```text
-//! cargo run --release -p ochre-bench -- [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry]
-//!     [eviction] [cache] [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]
+//! cargo run --release -p ochre-bench -- [speed] [rates] [scale] [memory]
+//!     [cache] [persistence] [failover] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
-//! * `families`: the same for streams, scripts, bitmaps, geo, sorting, publishing and GET under TLS
-//!   ([`tls`]);
-//! * `loops`: the default number of event loops beside one and sixteen, also for scripts, DBSIZE and INFO ([`loops`]);
 //! * `rates`: CPU time and latency at fixed request rates, from a light load to saturation ([`rates`]);
 //! * `scale`: throughput from one event loop to all cores, with an AOF, replicas, a memory limit and more ([`scale`]);
 //! * `memory`: bytes for each shape of data ([`memory`]);
-//! * `engine`: the engine without sockets, one thread against two ([`engine`]);
-//! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);
-//! * `expiry`: a million keys that are due in the same second ([`expiry`]);
-//! * `eviction`: hit ratios with room for half of the keys ([`eviction`]);
 //! * `cache`: misses against resident memory on real traces, and compression of real values ([`cache`]);
 //! * `persistence`: saves, loads, a full sync, and the cost of the AOF ([`persistence`]);
 //! * `failover`: write downtime when a primary dies ([`failover`]);
-//! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
 //! * `sync`: the cost of `min-sync-replicas` ([`sync`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
@@ -29,7 +21,7 @@
 //! * `headline`: the README's table, beside both peers ([`headline`]);
 //! * `twin`: jobs that a seed chooses, on Ochre and on Redis 8.8, each in a control group; needs root ([`twin`]).
 //!
-//! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
+//! Without `--ochre`, a release build of the server is made.
 //!
 //! Without a name all of them run. Each writes a Markdown table and an SVG chart into
 //! `bench/results/`. Absolute numbers of a virtual machine mean little: runs are interleaved A B,
@@ -42,18 +34,12 @@ mod chart;
 mod cluster;
 mod collections;
 mod driver;
-mod engine;
-mod eviction;
-mod expiry;
 mod failover;
 mod floor;
-mod growth;
 mod headline;
 mod indexing;
 mod libraries;
-mod listeners;
 mod load;
-mod loops;
 mod machine;
 mod memory;
 mod modules;
@@ -61,7 +47,6 @@ mod options;
 mod persistence;
 mod prose;
 mod rates;
-mod replication;
 mod report;
 mod scale;
 mod slow;
@@ -87,19 +72,12 @@ fn main() -> Result<()> {
     for part in &options.parts {
         match part {
             options::Part::Speed => speed::run(&options)?,
-            options::Part::Families => speed::run_families(&options)?,
-            options::Part::Loops => loops::run(&options)?,
             options::Part::Rates => rates::run(&options)?,
             options::Part::Scale => scale::run(&options)?,
             options::Part::Memory => memory::run(&options)?,
-            options::Part::Engine => engine::run(&options)?,
-            options::Part::Growth => growth::run(&options)?,
-            options::Part::Expiry => expiry::run(&options)?,
-            options::Part::Eviction => eviction::run(&options)?,
             options::Part::Cache => cache::run(&options)?,
             options::Part::Persistence => persistence::run(&options)?,
             options::Part::Failover => failover::run(&options)?,
-            options::Part::Replication => replication::run(&options)?,
             options::Part::Sync => sync::run(&options)?,
             options::Part::Slow => slow::run(&options)?,
             options::Part::Cluster => cluster::run(&options)?,

@@ -7,26 +7,19 @@ use ochre_testkit::server::{in_path, peer_binary};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [rates] [scale] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]";
+const USAGE: &str = "usage: ochre-bench [speed] [rates] [scale] [memory] \
+    [persistence] [failover] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Part {
     Speed,
-    Families,
-    Loops,
     Rates,
     Scale,
     Memory,
-    Engine,
-    Growth,
-    Expiry,
-    Eviction,
     Cache,
     Persistence,
     Failover,
-    Replication,
     Sync,
     Slow,
     Cluster,
@@ -38,21 +31,14 @@ pub(crate) enum Part {
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 22] = [
+const PARTS: [(&str, Part); 15] = [
     ("speed", Part::Speed),
-    ("families", Part::Families),
-    ("loops", Part::Loops),
     ("rates", Part::Rates),
     ("scale", Part::Scale),
     ("memory", Part::Memory),
-    ("engine", Part::Engine),
-    ("growth", Part::Growth),
-    ("expiry", Part::Expiry),
-    ("eviction", Part::Eviction),
     ("cache", Part::Cache),
     ("persistence", Part::Persistence),
     ("failover", Part::Failover),
-    ("replication", Part::Replication),
     ("sync", Part::Sync),
     ("slow", Part::Slow),
     ("cluster", Part::Cluster),
@@ -171,7 +157,6 @@ fn built_ochre(bench: &Path) -> Result<PathBuf> {
     println!("building ochre-server");
     let status = Command::new("cargo")
         .args(["build", "--quiet", "--release", "--package", "ochre-server"])
-        .args(["--features", "in-process"])
         .current_dir(root)
         .status()?;
     if !status.success() {

@@ -46,9 +46,7 @@ const SETS: Workload = Workload {
     data: Data::Nothing,
     args: &["-r", "1000000", "-d", "64", "-t", "set"],
     first: &[],
-    listeners: 0,
     at_p1: true,
-    tls: false,
 };
 
 /// Runs the benchmark.

@@ -9,12 +9,10 @@
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime, Run, Target};
-use crate::listeners::Listeners;
 use crate::options::Options;
 use crate::report::{self, Table};
 use crate::stats::{Ratio, median};
-use crate::tls::Tls;
-use crate::workload::{Data, FAMILIES, WORKLOADS, Workload, prepare};
+use crate::workload::{Data, WORKLOADS, Workload, prepare};
 use anyhow::Result;
 use ochre_testkit::{Program, Server};
 
@@ -25,20 +23,11 @@ const NOTES: &str = "A us and B us: median CPU microseconds a request, all threa
     Floor us: the bare loop. CPU A/B: median of the pairwise ratios with its quartiles, `?` where \
     it differs from the ratio of the medians by more than 5 %. Pairs: counted + discarded. Ext: \
     CPUs busy with something else, median of all runs. P=1: server and client on one \
-    CPU; P=16: one each. The target for the CPU of GET-TLS is 0.90.\n";
+    CPU; P=16: one each.\n";
 
 /// Runs the workloads of the basic data types.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    compare(options, "speed", "Speed", WORKLOADS)
-}
-
-/// Runs the workloads of the other command families.
-pub(crate) fn run_families(options: &Options) -> Result<()> {
-    compare(options, "families", "Families", FAMILIES)
-}
-
-fn compare(options: &Options, name: &str, title: &str, workloads: &[Workload]) -> Result<()> {
-    println!("\n## {title}\n");
+    println!("\n## Speed\n");
     let mut table = Table::new(&[
         "Workload",
         "Regime",
@@ -54,19 +43,17 @@ fn compare(options: &Options, name: &str, title: &str, workloads: &[Workload]) -
         "Ext",
     ]);
     let mut bars = Vec::new();
-    for workload in workloads.iter().filter(|w| options.wants(w.name)) {
-        let Some(servers) = Servers::start(options, workload)? else { continue };
+    for workload in WORKLOADS.iter().filter(|w| options.wants(w.name)) {
+        let servers = Servers::start(options);
         for server in [&servers.ours, &servers.theirs] {
             prepare(server, workload.data)?;
         }
-        let _listeners = Listeners::start(&[&servers.ours, &servers.theirs], workload.listeners)?;
         for regime in [P1, P16] {
-            let wanted = if regime.pipeline == 1 { workload.at_p1 } else { !workload.tls };
-            if !wanted {
+            if regime.pipeline == 1 && !workload.at_p1 {
                 continue;
             }
             let result = contest(options, &servers, workload, &regime)?;
-            let name = servers.line_name(workload);
+            let name = workload.name.to_owned();
             let label = format!("{name} {}", regime.name);
             table.row(&result.cells(name, &regime));
             bars.push(Bar {
@@ -79,7 +66,7 @@ fn compare(options: &Options, name: &str, title: &str, workloads: &[Workload]) -
     }
     let chart =
         chart::svg("CPU time a request, A / B", "lower is better; tick: the bare loop", &bars);
-    report::write(options, name, title, &table, NOTES, &chart)
+    report::write(options, "speed", "Speed", &table, NOTES, &chart)
 }
 
 /// The servers of one workload.
@@ -87,45 +74,18 @@ struct Servers {
     ours: Server,
     theirs: Server,
     floor: Option<Server>,
-    /// The TLS setup, if the workload uses TLS.
-    tls: Option<Tls>,
-    /// Extra arguments for the client.
-    words: Vec<String>,
 }
 
 impl Servers {
-    /// Starts the servers; `None` without a suitable peer.
-    fn start(options: &Options, workload: &Workload) -> Result<Option<Servers>> {
-        let tls = if workload.tls { Tls::new(options)? } else { None };
-        if workload.tls && tls.is_none() {
-            return Ok(None);
-        }
-        let start = |program: &Program, at: usize| {
-            let mut words = vec!["--io-threads".to_owned(), "1".to_owned()];
-            words.extend(tls.iter().flat_map(|tls| tls.server_options(tls.ports[at])));
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            Server::start_behind(&["taskset", "-c", P1.server_cpus], program, &words)
+    fn start(options: &Options) -> Servers {
+        let start = |program: &Program, words: &[&str]| {
+            Server::start_behind(&["taskset", "-c", P1.server_cpus], program, words)
         };
-        // The bare loop does not support TLS.
-        let floor = (options.has_floor && tls.is_none())
-            .then(|| Server::start_behind(&["taskset", "-c", P1.server_cpus], &options.floor, &[]));
-        let peer = tls.as_ref().map_or(&options.peer, |tls| &tls.peer);
-        let ours = start(&options.ochre, 0);
-        let theirs = start(peer, 1);
-        let words = tls.as_ref().map(Tls::client_words).unwrap_or_default();
-        Ok(Some(Servers { ours, theirs, floor, tls, words }))
-    }
-
-    /// The label of the workload's row.
-    fn line_name(&self, workload: &Workload) -> String {
-        format!("{}{}", workload.name, self.tls.as_ref().map_or("", |tls| &tls.note))
-    }
-
-    /// The benchmark client's connection settings for `server`.
-    fn target<'a>(&'a self, options: &'a Options, server: &'a Server) -> Target<'a> {
-        let Some(tls) = &self.tls else { return Target::plain(&options.client, server) };
-        let at = usize::from(!std::ptr::eq(server, &self.ours));
-        Target { client: &tls.client, server, port: tls.ports[at], words: &self.words }
+        Servers {
+            ours: start(&options.ochre, &["--io-threads", "1"]),
+            theirs: start(&options.peer, &["--io-threads", "1"]),
+            floor: options.has_floor.then(|| start(&options.floor, &[])),
+        }
     }
 }
 
@@ -167,9 +127,9 @@ fn contest(
     regime: &Regime,
 ) -> Result<Contest> {
     let go = |server: &Server, requests| {
-        driver::run_at(&servers.target(options, server), workload, regime, requests)
+        driver::run_at(&Target::plain(&options.client, server), workload, regime, requests)
     };
-    let theirs = servers.target(options, &servers.theirs);
+    let theirs = Target::plain(&options.client, &servers.theirs);
     let requests = driver::requests_for_at(&theirs, workload, regime, options.seconds)?;
     // Warm-up: the first run after loading finds cold caches and unfinished rehashing.
     go(&servers.ours, requests / 4)?;

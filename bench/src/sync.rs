@@ -2,15 +2,15 @@
 //!
 //! All servers and the client share the machine. Runs alternate between the two groups.
 
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ochre_testkit::{Server, Value};
 
 use crate::chart::{self, Bar};
 use crate::failover::{eventually, outage, start_servers};
 use crate::options::Options;
-use crate::replication::{ALL, Load};
 use crate::report::{self, Table};
 use crate::stats::{Ratio, median};
 
@@ -59,7 +59,16 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 fn pipelined(options: &Options, sync_replicas: usize) -> Result<f64> {
     let servers = start_servers(&options.ochre, sync_replicas)?;
     let began = Instant::now();
-    Load::start(&options.client, &servers[0], PIPELINED_WRITES, ALL)?.finish()?;
+    let status = Command::new("taskset")
+        .args(["-c", "0,1"])
+        .arg(&options.client)
+        .args(["-p", &servers[0].port().to_string(), "-n", &PIPELINED_WRITES.to_string()])
+        .args(["-c", "50", "-P", "16", "-r", "1000000", "-q", "-t", "set"])
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()
+        .context("cannot run the benchmark client behind taskset")?;
+    ensure!(status.success(), "the benchmark client failed");
     Ok(began.elapsed().as_secs_f64() * 1e6 / PIPELINED_WRITES as f64)
 }
 

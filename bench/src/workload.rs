@@ -3,7 +3,7 @@
 //! Names of keys and elements are those of the benchmark clients (`key:` or `element:` and twelve
 //! digits), so that random reads hit what was loaded.
 
-use crate::load::{load, scrambled};
+use crate::load::load;
 use anyhow::Result;
 use ochre_testkit::Server;
 
@@ -25,11 +25,6 @@ pub(crate) enum Data {
     Set,
     SortedSet,
     List,
-    Script,
-    Stream,
-    Bits,
-    Places,
-    Unsorted,
 }
 
 /// One workload.
@@ -41,13 +36,8 @@ pub(crate) struct Workload {
     pub(crate) args: &'static [&'static str],
     /// Commands that reset the state before each run.
     pub(crate) first: &'static [&'static [&'static str]],
-    /// Number of subscribers to the channel `news`.
-    pub(crate) listeners: usize,
     /// Whether the workload runs without pipelining.
     pub(crate) at_p1: bool,
-    /// Whether the workload uses TLS. It then runs only without pipelining, to measure per-record
-    /// cost.
-    pub(crate) tls: bool,
 }
 
 const R: [&str; 2] = ["-r", "1000000"];
@@ -61,117 +51,91 @@ pub(crate) const WORKLOADS: &[Workload] = &[
         data: Data::Keys,
         args: &[R[0], R[1], "-t", "get"],
         first: &[],
-        listeners: 0,
         at_p1: true,
-        tls: false,
     },
     Workload {
         name: "SET",
         data: Data::Keys,
         args: &[R[0], R[1], "-t", "set"],
         first: &[],
-        listeners: 0,
         at_p1: true,
-        tls: false,
     },
     Workload {
         name: "INCR",
         data: Data::Counters,
         args: &[R[0], R[1], "-t", "incr"],
         first: &[],
-        listeners: 0,
         at_p1: true,
-        tls: false,
     },
     Workload {
         name: "GET-1KB",
         data: Data::BigKeys,
         args: &[R[0], R[1], "-d", "1024", "--dbnum", "1", "-t", "get"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "SET-1KB",
         data: Data::BigKeys,
         args: &[R[0], R[1], "-d", "1024", "--dbnum", "1", "-t", "set"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "HSET",
         data: Data::Hash,
         args: &[R[0], R[1], "-t", "hset"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "SADD",
         data: Data::Set,
         args: &[R[0], R[1], "-t", "sadd"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "ZADD",
         data: Data::SortedSet,
         args: &[R[0], R[1], "ZADD", "myzset", "__rand_int__", "element:__rand_int__"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "LPUSH",
         data: Data::Nothing,
         args: &["-t", "lpush"],
         first: &[&["DEL", "mylist"]],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "MSET-10",
         data: Data::Keys,
         args: &[R[0], R[1], "-t", "mset"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "MGET-10",
         data: Data::Keys,
         args: &[R[0], R[1], "MGET", KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "LRANGE-100",
         data: Data::List,
         args: &["LRANGE", "biglist", "0", "99"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
     Workload {
         name: "LRANGE-600",
         data: Data::List,
         args: &["LRANGE", "biglist", "0", "599"],
         first: &[],
-        listeners: 0,
         at_p1: false,
-        tls: false,
     },
 ];
 
@@ -185,47 +149,8 @@ pub(crate) const fn family(
     data: Data,
     args: &'static [&'static str],
 ) -> Workload {
-    Workload { name, data, args, first: &[], listeners: 0, at_p1: false, tls: false }
+    Workload { name, data, args, first: &[], at_p1: false }
 }
-
-const EVALSHA: Workload =
-    family("EVALSHA", Data::Script, &[R[0], R[1], "EVALSHA", SCRIPT_SHA, "2", KEY, COUNTER, "xxx"]);
-
-/// Workloads of the families other than the five basic types.
-pub(crate) const FAMILIES: &[Workload] = &[
-    EVALSHA,
-    Workload {
-        first: &[&["DEL", "log"]],
-        ..family("XADD", Data::Nothing, &["XADD", "log", "*", "field", "value"])
-    },
-    Workload {
-        // A new group, so that all entries are there to be read, and none is pending.
-        first: &[&["XGROUP", "DESTROY", "events", "g"], &["XGROUP", "CREATE", "events", "g", "0"]],
-        ..family(
-            "XREADGROUP",
-            Data::Stream,
-            &["XREADGROUP", "GROUP", "g", "c", "COUNT", "1", "STREAMS", "events", ">"],
-        )
-    },
-    family("PFADD", Data::Nothing, &[R[0], R[1], "PFADD", "visitors", "element:__rand_int__"]),
-    family("BITCOUNT-1MB", Data::Bits, &["BITCOUNT", "bits"]),
-    family("BITOP-1MB", Data::Bits, &["BITOP", "AND", "both", "bits", "more"]),
-    family(
-        "GEOSEARCH",
-        Data::Places,
-        &["GEOSEARCH", "places", "FROMLONLAT", "2.35", "48.85", "BYRADIUS", "50", "km", "ASC"],
-    ),
-    family("SORT-1000", Data::Unsorted, &["SORT", "numbers"]),
-    Workload {
-        listeners: 100,
-        ..family("PUBLISH-100", Data::Nothing, &["PUBLISH", "news", "hello"])
-    },
-    Workload {
-        at_p1: true,
-        tls: true,
-        ..family("GET-TLS", Data::Keys, &[R[0], R[1], "-t", "get"])
-    },
-];
 
 /// A script of three commands on keys that it does not declare, as job queues write them.
 const ANY_KEY: &str = "redis.call('set', ARGV[1], ARGV[3]) redis.call('incr', ARGV[2]) return redis.call('get', ARGV[1])";
@@ -233,21 +158,6 @@ pub(crate) const ANY_KEY_SHA: &str = "57780fbfaa966be2f082f4a7e0944365e49851f0";
 /// A library whose function `three` runs three commands.
 const LIBRARY: &str = "#!lua name=bench\nredis.register_function('three', function(keys, args) \
     redis.call('set', keys[1], args[1]) redis.call('incr', keys[2]) return redis.call('get', keys[1]) end)";
-
-/// Workloads whose cost can grow with the number of event loops.
-pub(crate) const WHOLE_SERVER: &[Workload] = &[
-    family("GET", Data::Keys, &[R[0], R[1], "-t", "get"]),
-    family("SET", Data::Keys, &[R[0], R[1], "-t", "set"]),
-    EVALSHA,
-    family(
-        "EVALSHA-UNDECLARED",
-        Data::Script,
-        &[R[0], R[1], "EVALSHA", ANY_KEY_SHA, "0", KEY, COUNTER, "xxx"],
-    ),
-    family("FCALL", Data::Script, &[R[0], R[1], "FCALL", "three", "2", KEY, COUNTER, "xxx"]),
-    family("DBSIZE", Data::Keys, &["DBSIZE"]),
-    family("INFO", Data::Keys, &["INFO"]),
-];
 
 /// Loads the scripts and the library that the workloads call.
 pub(crate) fn load_scripts(server: &Server) -> Result<()> {
@@ -281,27 +191,5 @@ pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
             vec![word("ZADD"), word("myzset"), i.to_string(), element(i)]
         }),
         Data::List => load(server, 0, LIST, |_| vec![word("RPUSH"), word("biglist"), word("xxx")]),
-        Data::Script => {
-            load_scripts(server)?;
-            prepare(server, Data::Keys)?;
-            prepare(server, Data::Counters)
-        }
-        Data::Stream => load(server, 0, RANGE, |_| {
-            ["XADD", "events", "*", "field", "value"].map(str::to_owned).to_vec()
-        }),
-        Data::Bits => load(server, 0, 2, |i| {
-            let key = if i == 0 { "bits" } else { "more" };
-            vec![word("SET"), word(key), "uU".repeat(1 << 19)]
-        }),
-        Data::Places => load(server, 0, RANGE / 10, |i| {
-            let x = scrambled(i) % 10_000;
-            let y = scrambled(i + RANGE) % 10_000;
-            let x = x as f64 / 1000.0 - 2.5;
-            let y = y as f64 / 1000.0 + 43.0;
-            vec![word("GEOADD"), word("places"), x.to_string(), y.to_string(), element(i)]
-        }),
-        Data::Unsorted => load(server, 0, LIST, |i| {
-            vec![word("RPUSH"), word("numbers"), (scrambled(i) % 1_000_000).to_string()]
-        }),
     }
 }

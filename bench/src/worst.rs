@@ -15,7 +15,7 @@ use crate::machine;
 use crate::options::Options;
 use crate::report::{self, Table};
 use crate::stats::{Ratio, median};
-use crate::tls::Tls;
+use crate::tls::Certificate;
 use crate::workload::{self, ANY_KEY_SHA, COUNTER, Data, KEY, SCRIPT_SHA, Workload};
 
 const NOTES: &str = "us: median CPU microseconds for a call, all threads of the server. A/B: median of the \
@@ -151,7 +151,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## The worst cases\n");
     let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
     let programs = [&options.ochre, &options.peer, &Program::At(redis)];
-    let tls = Tls::new(options)?.context("the workload GET-TLS needs programs with TLS")?;
+    let tls = Certificate::new()?;
     let mut rows = Vec::new();
     for (setup, workloads) in SETUPS {
         let wanted = Vec::from_iter(workloads.iter().filter(|(name, _)| options.wants(name)));
@@ -176,7 +176,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 impl Contestant {
-    fn start(program: &Program, setup: Setup, tls: &Tls) -> Result<Self> {
+    fn start(program: &Program, setup: Setup, tls: &Certificate) -> Result<Self> {
         let tls_port = free_port();
         let words = match setup {
             Setup::Filled | Setup::Replica => Vec::new(),

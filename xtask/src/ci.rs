@@ -543,7 +543,7 @@ fn packaged_server() -> Result<PathBuf> {
 }
 
 fn buckets(tally: &mut Tally) -> Result<()> {
-    lint("-p ochre-backup -p ochre-server --features object-stores,in-process")?;
+    lint("-p ochre-backup -p ochre-server --features object-stores")?;
     let server = packaged_server()?;
     count_tests(conformance_of(&["buckets"], &[])?.env("OCHRE_SERVER", server), tally)
 }

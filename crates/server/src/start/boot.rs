@@ -60,8 +60,6 @@ pub fn run_with(mut args: Vec<OsString>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(undo::OPTION) => return extract(&args[1..]).unwrap_or_else(report),
-        #[cfg(feature = "in-process")]
-        Some("--in-process") => return crate::start::in_process::run(&args[1..]),
         _ => {}
     }
     if let Err(text) = container::create_config(&args) {

@@ -10,7 +10,5 @@ mod actions;
 pub(crate) mod boot;
 pub(crate) mod embedded;
 mod host;
-#[cfg(feature = "in-process")]
-mod in_process;
 pub(crate) mod running;
 pub(crate) mod serve;
