@@ -128,15 +128,56 @@ impl Client {
         }
     }
 
-    /// One field of INFO, as text.
-    pub fn info(&mut self, section: &str, field: &str) -> String {
+    /// Runs a command line whose reply must be OK.
+    #[track_caller]
+    pub fn ok(&mut self, text: &str) {
+        assert_eq!(self.shown(text), "OK", "{text}");
+    }
+
+    /// One field of INFO, as text; `None` if the server does not show it.
+    pub fn find_info(&mut self, section: &str, field: &str) -> Option<String> {
         let value = self.cmd(&["INFO", section]);
         let text = String::from_utf8_lossy(value.bytes().unwrap_or_default()).into_owned();
         let found = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-        match found {
-            Some(found) => found.trim_end().to_owned(),
-            None => panic!("INFO {section} has no field {field}"),
-        }
+        found.map(|found| found.trim_end().to_owned())
+    }
+
+    /// One field of INFO, as text.
+    pub fn info(&mut self, section: &str, field: &str) -> String {
+        self.find_info(section, field)
+            .unwrap_or_else(|| panic!("INFO {section} has no field {field}"))
+    }
+
+    /// A counter of INFO's section `stats`.
+    pub fn stat(&mut self, field: &str) -> i64 {
+        self.info("stats", field).parse().expect("a counter is a number")
+    }
+
+    /// The server's replication offset.
+    pub fn repl_offset(&mut self) -> usize {
+        self.info("replication", "master_repl_offset").parse().expect("an offset is a number")
+    }
+
+    /// The digest of all keys.
+    pub fn digest(&mut self) -> Value {
+        self.cmd(&["DEBUG", "DIGEST"])
+    }
+
+    /// Makes the server a replica of the one at this local port. The link is not up yet.
+    #[track_caller]
+    pub fn follow(&mut self, port: u16) {
+        let reply = self.cmd(&["REPLICAOF", "127.0.0.1", &port.to_string()]);
+        assert!(matches!(reply, Value::Status(_)), "{reply:?}");
+    }
+
+    /// Whether the server is a replica whose link to its primary is up.
+    pub fn is_linked(&mut self) -> bool {
+        self.info("replication", "master_link_status") == "up"
+    }
+
+    /// Waits until [`Client::is_linked`].
+    pub fn await_link(&mut self) {
+        wait_until("the link is up", || self.is_linked());
     }
 
     /// Sends a command without waiting.

@@ -8,8 +8,6 @@ use std::process::Command;
 use ochre_conformance::libraries::{python_programs, run, scripts};
 use ochre_testkit::{NO_PASSWORD, Program, Server, TempDir};
 
-use crate::replication::replica::{await_link, follow};
-
 const REDIS: Program = Program::Redis("redis88");
 
 fn survives_a_switch(interpreter: impl FnOnce() -> PathBuf, script: &str) {
@@ -27,8 +25,8 @@ fn survives_a_switch(interpreter: impl FnOnce() -> PathBuf, script: &str) {
 
     let ochre = Server::ochre(&options);
     let mut client = ochre.client();
-    follow(&mut client, &redis);
-    await_link(&mut client);
+    client.follow(redis.port());
+    client.await_link();
     assert_eq!(client.shown("REPLICAOF NO ONE"), "OK");
     drop(redis);
 

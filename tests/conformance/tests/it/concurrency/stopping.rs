@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use ochre_testkit::{Client, Server, Value, line};
 
-use crate::replication::replica::{await_link, follow};
 use crate::sentinel::watch::eventually;
 
 const ENDLESS: &str = "redis.log(redis.LOG_WARNING, 'it has begun') while true do end";
@@ -216,19 +215,19 @@ fn a_function_on_a_replica_can_be_killed_in_every_state() {
     );
     primary.client().cmd(&["FUNCTION", "LOAD", &library]);
     let [mut admin, mut runner] = [(); 2].map(|()| replica.client());
-    follow(&mut admin, &primary);
-    await_link(&mut admin);
+    admin.follow(primary.port());
+    admin.await_link();
     admin.line("CONFIG SET replica-serve-stale-data no");
     runner.send(&["FCALL_RO", "f", "0"]);
     eventually("the function has begun", || replica.log().contains("it has begun"));
     // A new history makes the replica's next synchronization a full one.
-    follow(&mut primary.client(), &other);
+    primary.client().follow(other.port());
     eventually("the synchronization has begun", || {
         primary.client().info("stats", "sync_full") == "2"
     });
     eventually("the function is killed", || admin.shown("FUNCTION KILL") == "OK");
     assert!(line::show(&runner.reply()).contains("killed"));
-    await_link(&mut admin);
+    admin.await_link();
 }
 
 #[test]

@@ -4,7 +4,7 @@ use ochre_testkit::generator::{self, Command, Connection, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
 
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 use crate::support::anonymous_peak;
 use crate::{PrintSeed, seed};
 
@@ -172,8 +172,8 @@ fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
 
     let replica_dir = TempDir::new("compressed-replica");
     let replica = start(&replica_dir, "--repl-diskless-load", "swapdb");
-    follow(&mut replica.client(), &primary);
-    await_link(&mut replica.client());
+    replica.client().follow(primary.port());
+    replica.client().await_link();
     check("replica", &replica);
     check("primary", &primary);
 }
@@ -189,8 +189,8 @@ fn redis_gets_the_original_strings_and_info_has_their_size() {
     theirs.cmd(&[b"RESTORE", &b"k1"[..], b"0", client.line("DUMP k1").bytes().unwrap()]);
     assert_eq!(theirs.line("GET k1"), client.line("GET k1"));
 
-    follow(theirs, &server);
-    await_link(theirs);
+    theirs.follow(server.port());
+    theirs.await_link();
     assert_eq!(theirs.line("DEBUG DIGEST"), client.line("DEBUG DIGEST"));
 }
 

@@ -6,7 +6,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, TempDir};
 
 use crate::keys::scan::scan;
-use crate::replication::replica::{follow, ochre, same, stat};
+use crate::replication::replica::{ochre, same};
 
 /// Writes values of all types and sizes under the prefix ARGV[1], and removes three quarters.
 const FRAGMENT: &str = "
@@ -64,7 +64,7 @@ fn memory_comes_back_with_the_default_thresholds() {
     fragment(client, "b");
     let waste = memory(client, "allocator_frag_bytes");
     let hash = client.integer("MEMORY USAGE ahash");
-    assert_eq!(stat(client, "active_defrag_hits"), 0);
+    assert_eq!(client.stat("active_defrag_hits"), 0);
     ok(client, "CONFIG SET activedefrag yes");
     wait_until("the waste is gone", || {
         let is_gone = memory(client, "allocator_frag_bytes") < waste / 3;
@@ -72,7 +72,7 @@ fn memory_comes_back_with_the_default_thresholds() {
     });
     assert!(client.integer("MEMORY USAGE ahash") < hash / 2);
     for field in ["active_defrag_hits", "active_defrag_key_hits", "total_active_defrag_time"] {
-        assert!(stat(client, field) > 0, "{field}");
+        assert!(client.stat(field) > 0, "{field}");
     }
 }
 
@@ -92,8 +92,8 @@ fn data_stays_the_same_under_snapshots_scans_and_a_replica() {
         client,
         "CONFIG SET activedefrag yes active-defrag-ignore-bytes 1 active-defrag-cycle-max 1",
     );
-    wait_until("a pass has begun", || stat(client, "active_defrag_hits") > 0);
-    follow(follower, &server);
+    wait_until("a pass has begun", || client.stat("active_defrag_hits") > 0);
+    follower.follow(server.port());
     for _ in 0..3 {
         wait_until("a save begins", || client.line("BGSAVE").error().is_none());
         assert!(scans(client) == scanned);

@@ -8,7 +8,7 @@ use ochre_testkit::time::sleep;
 use ochre_testkit::{Program, Server, TempDir, tier};
 
 use super::STACK;
-use super::together::follow;
+use super::together::synchronized;
 use crate::{PrintSeed, both_protocols, check_pinned, seed};
 
 const DOCUMENTS: &str = r#"
@@ -176,7 +176,7 @@ fn a_temporary_index_expires_on_the_primary_and_deletes_its_documents() {
         let [primary, replica] =
             programs.each_ref().map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
         let mut client = primary.client();
-        let mut follower = follow(&replica, &primary);
+        let mut follower = synchronized(&replica, &primary);
         client.line("FT.CREATE short PREFIX 1 d: TEMPORARY 2 SCHEMA t TEXT");
         client.line("HSET d:1 t word");
         client.line("HSET other t word");
@@ -289,7 +289,7 @@ fn redisearch_gets_the_index_definitions_after_a_full_synchronization() {
         client.line(line);
     }
     let replicas = [Program::Ochre, STACK].map(|program| Server::start(&program, &[]));
-    let followers = replicas.each_ref().map(|replica| follow(replica, &primary));
+    let followers = replicas.each_ref().map(|replica| synchronized(replica, &primary));
     for mut follower in followers {
         let answers = |client: &mut ochre_testkit::Client| {
             ["FT.SEARCH a wolf", "FT.DICTDUMP names"].map(|it| client.shown(it))

@@ -37,10 +37,6 @@ fn read(client: &mut Client, index: &str, writer: usize, n: u64) {
     }
 }
 
-fn await_link(replica: &mut Client) {
-    wait_until("the link is up", || replica.info("replication", "master_link_status") == "up");
-}
-
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn eight_readers_find_what_eight_writers_have_written() {
@@ -58,7 +54,7 @@ fn eight_readers_find_what_eight_writers_have_written() {
             let mut follower = replica.client();
             follower.line("REPLICAOF NO ONE");
             follower.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-            await_link(&mut follower);
+            follower.await_link();
             // Each of the last two builds the second index anew.
             for line in [
                 "BGSAVE SCHEDULE",

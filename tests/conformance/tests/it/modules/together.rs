@@ -124,10 +124,10 @@ fn answers(client: &mut Client) -> Vec<String> {
     SAMPLES.iter().map(|sample| client.shown(sample.read)).collect()
 }
 
-pub(super) fn follow(replica: &Server, primary: &Server) -> Client {
+pub(super) fn synchronized(replica: &Server, primary: &Server) -> Client {
     let mut client = replica.client();
-    client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    wait_until("the link is up", || client.info("replication", "master_link_status") == "up");
+    client.follow(primary.port());
+    client.await_link();
     client
 }
 
@@ -154,7 +154,7 @@ fn replicas_files_and_copies_have_the_same_digest() {
     let mut client = primary.client();
     fill(&mut client, 0..600);
     assert_eq!(client.shown("FT.CREATE all ON JSON SCHEMA $[*].text AS text TEXT"), "OK");
-    let mut follower = follow(&replica, &primary);
+    let mut follower = synchronized(&replica, &primary);
     assert_eq!(client.shown("DEBUG SLOW-COMMANDS 1"), "OK");
     fill(&mut client, 600..650);
     let state = |client: &mut Client| {
@@ -188,7 +188,7 @@ fn all_types_replicate_to_and_from_redis() {
                 programs.map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
             let mut client = primary.client();
             sample.fill(&mut client, 0..600);
-            let mut follower = follow(&replica, &primary);
+            let mut follower = synchronized(&replica, &primary);
             sample.fill(&mut client, 600..650);
             let expected = client.shown(sample.read);
             let what = format!("{} has {}", replica.name(), sample.key);

@@ -8,7 +8,7 @@ use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Server, TempDir};
 
 use super::findings;
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 use crate::support::debug_server;
 
 const AOF: &[&str] = &["--appendonly", "yes"];
@@ -33,7 +33,7 @@ fn a_replica_is_a_finding_until_it_has_finished_a_synchronization() {
     admin.line("DEBUG POPULATE 1000");
     let replica = ochre(&[]);
     let client = &mut replica.client();
-    follow(client, &primary);
+    client.follow(primary.port());
     await_finding(client, "has not finished its synchronization");
 
     admin.line("CLIENT KILL TYPE replica");
@@ -42,7 +42,7 @@ fn a_replica_is_a_finding_until_it_has_finished_a_synchronization() {
 
     admin.line("CONFIG SET rdb-key-save-delay 0");
     admin.line("CLIENT KILL TYPE replica");
-    await_link(client);
+    client.await_link();
     assert_eq!(findings(client), "");
 }
 

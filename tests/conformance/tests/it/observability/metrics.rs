@@ -7,7 +7,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Server, free_port};
 
 use super::{get, open_port};
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 use crate::sentinel::watch::{Kind, Watcher};
 
 fn value(port: u16, series: &str) -> f64 {
@@ -67,8 +67,8 @@ fn a_replica_is_ready_only_while_connected_to_its_primary() {
     let replica = ochre(&[]);
     let mut client = replica.client();
     let port = open_port(&mut client, "metrics-port");
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     wait_until("it is ready", || get(port, "/readyz").status == 200);
     primary.kill();
     let refusal =
@@ -102,8 +102,8 @@ fn a_sentinel_has_metrics_and_probes() {
 fn the_dashboard_and_the_alerts_use_metrics_that_exist() {
     let primary = ochre(&["--appendonly", "yes"]);
     let replica = ochre(&[]);
-    follow(&mut replica.client(), &primary);
-    await_link(&mut replica.client());
+    replica.client().follow(primary.port());
+    replica.client().await_link();
     primary.client().line("NOSUCH");
     let scrape = |server: &Server| get(open_port(&mut server.client(), "metrics-port"), "/metrics");
     let metrics = scrape(&primary).body + &scrape(&replica).body;

@@ -5,7 +5,7 @@ use ochre_testkit::{Client, Program, Server, TempDir};
 
 use super::{findings, get, open_port};
 use crate::cluster::nodes::Cluster;
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 /// A client that can see the findings of a server.
 struct Doctor {
@@ -90,12 +90,12 @@ fn a_replica_that_returns_with_writes_of_its_own_does_not_accuse_its_primary() {
     let [primary, replica] = [(); 2].map(|()| ochre(&["--repl-diskless-sync-delay", "0"]));
     let mut client = replica.client();
     primary.client().line("SET first v");
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     client.line("REPLICAOF NO ONE");
     client.line("SET own v");
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     assert!(client.shown("RECORDER FINDINGS").contains("set-aside"));
     assert_eq!(findings(&mut primary.client()), "");
 }

@@ -3,7 +3,7 @@
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Server, Value};
 
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 use crate::support::{debug_server, strings_of};
 
 /// The sum of one column over the samples of one second.
@@ -73,8 +73,8 @@ fn a_change_of_role_is_an_event() {
     let primary = ochre(&[]);
     let replica = ochre(&[]);
     let mut client = replica.client();
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     await_event(&mut client, r#""kind", "replication""#);
     await_event(&mut primary.client(), &replica.port().to_string());
 }

@@ -2,7 +2,7 @@
 //! and RESTORE, and MIGRATE. All data types must survive, including field TTLs where both sides
 //! support them.
 
-use crate::persistence::save_format::{digest, fill, stop};
+use crate::persistence::save_format::{fill, stop};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, login};
 
@@ -81,14 +81,14 @@ fn by_file(from: &Program, to: &Program, fields_expire: bool) {
     let server = source(from, &dir, fields_expire);
     let mut client = server.client();
     assert_eq!(client.shown("SAVE"), "OK", "{what}");
-    let expected = digest(&mut client);
+    let expected = client.digest();
     let names = keys(&mut client);
     stop(server);
     let server = start(to, &dir, &[]);
     let mut client = server.client();
     assert_eq!(names, keys(&mut client), "{what}");
     if !fields_expire {
-        assert_eq!(digest(&mut client), expected, "{what}");
+        assert_eq!(client.digest(), expected, "{what}");
     }
     assert_eq!(client.integer("FCALL one 0"), 1, "{what}");
     check_fields(&mut client, fields_expire, &what);

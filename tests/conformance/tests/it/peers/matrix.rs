@@ -18,7 +18,6 @@ use ochre_testkit::{Client, Program, Server, TempDir, Value, free_port};
 use crate::cluster::atomic::migrate;
 use crate::cluster::nodes::{Cluster, Node};
 use crate::persistence::save_format::stop;
-use crate::replication::replica::{follow, is_linked};
 use crate::{PrintSeed, seed};
 
 /// Writes of all versions. The last letter of a key stands for its type, and ENTRY for an entry's ID.
@@ -250,8 +249,8 @@ impl Trial {
             target.line("FLUSHALL");
             self.write(&mut source);
             Self::write_edges(&mut source);
-            follow(&mut target, primary);
-            wait_until("the link is up", || is_linked(&mut target));
+            target.follow(primary.port());
+            wait_until("the link is up", || target.is_linked());
             for way in ["full synchronization", "stream", "stream of RESTORE"] {
                 if way == "stream" {
                     self.write(&mut source);
@@ -276,8 +275,8 @@ impl Trial {
         Self::write_edges(&mut source);
         let replica = Server::start(&self.peer, &FAST);
         let mut target = replica.client();
-        follow(&mut target, &primary);
-        wait_until("the link is up", || is_linked(&mut target));
+        target.follow(primary.port());
+        wait_until("the link is up", || target.is_linked());
         self.check("a new replica", &self.contents(&mut source), &mut target);
     }
 

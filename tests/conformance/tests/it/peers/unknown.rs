@@ -7,7 +7,6 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir};
 
 use crate::persistence::save_format::stop;
-use crate::replication::replica::{await_link, follow};
 use crate::sentinel::watch::{Kind, eventually, watch};
 
 /// An RDB file without a checksum.
@@ -94,7 +93,7 @@ fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
     assert_eq!(replica.client().shown("CONFIG SET unknown-module-data skip"), "OK");
     let _link = serve(&listener, &with_json);
     assert!(replica.log().contains("Trying again in 2 s"), "{}", replica.log());
-    await_link(&mut replica.client());
+    replica.client().await_link();
     assert_eq!(replica.client().shown("KEYS *"), r#"["k"]"#);
     assert!(replica.log().contains("Skipped keys of unknown types"));
 }
@@ -105,7 +104,7 @@ fn resynchronize(diskless_load: &str, snapshot: &[u8], complaint: &str) -> Serve
     let options = ["--repl-diskless-load", diskless_load, "--replicaof", "127.0.0.1", &port];
     let replica = Server::ochre(&[&NO_PASSWORD[..], &options].concat());
     let link = serve(&listener, &rdb("0012", STRING));
-    await_link(&mut replica.client());
+    replica.client().await_link();
     drop(link);
 
     let _link = serve(&listener, snapshot);
@@ -201,7 +200,7 @@ fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
     assert_eq!(client.shown("GET b"), "\"1\"");
     assert_eq!(client.info("replication", "slave_priority"), i32::MAX.to_string());
     let _link = serve(&listener, &rdb("0014", STRING));
-    await_link(&mut client);
+    client.await_link();
     assert_eq!(client.info("replication", "slave_priority"), "100");
 }
 
@@ -226,8 +225,8 @@ fn a_hash_that_had_a_field_ttl_is_readable_by_redis_7_0() {
     }
     assert!(primary.log().contains("The snapshot needs Redis 7.4 or later"), "{}", primary.log());
     let replica = Server::start(&Program::Redis7, &[]);
-    follow(&mut replica.client(), &primary);
-    await_link(&mut replica.client());
+    replica.client().follow(primary.port());
+    replica.client().await_link();
     assert_eq!(replica.client().shown("HGET h a"), "\"2\"");
 }
 
@@ -237,8 +236,8 @@ fn an_ochre_replica_saves_in_the_format_of_its_primary() {
         let primary = Server::ochre(&["--repl-diskless-sync-delay", "0", "--compat", compat]);
         assert_eq!(primary.client().integer("HSETEX h EX 1000 FIELDS 1 f v"), 1);
         let replica = Server::ochre(&[]);
-        follow(&mut replica.client(), &primary);
-        await_link(&mut replica.client());
+        replica.client().follow(primary.port());
+        replica.client().await_link();
         wait_until("it has saved", || replica.client().shown("SAVE") == "OK");
         assert!(std::fs::read(replica.dir().join("dump.rdb")).unwrap().starts_with(magic));
     }
@@ -268,8 +267,8 @@ fn deduplication_and_released_entries_reach_an_ochre_replica() {
     let replica = Server::ochre(&[]);
     let mut source = primary.client();
     let mut target = replica.client();
-    follow(&mut target, &primary);
-    await_link(&mut target);
+    target.follow(primary.port());
+    target.await_link();
     let id = source.shown("XADD x IDMP p m * f v");
     source.line("XGROUP CREATE x g 0");
     source.line("XREADGROUP GROUP g me STREAMS x >");
@@ -323,8 +322,8 @@ fn a_sentinel_of_redis_promotes_the_sound_replica() {
     let sound = Server::ochre(&[]);
     let narrow = Server::ochre(&["--databases", "1", "--replica-priority", "1"]);
     for replica in [&sound, &narrow] {
-        follow(&mut replica.client(), &primary);
-        await_link(&mut replica.client());
+        replica.client().follow(primary.port());
+        replica.client().await_link();
     }
     let mut client = primary.client();
     client.line("SELECT 5");
@@ -371,8 +370,8 @@ fn a_new_type_under_an_old_version_reaches_an_old_replica() {
     let replica = Server::start(&Program::Redis7, &[]);
     let mut source = primary.client();
     let mut target = replica.client();
-    follow(&mut target, &primary);
-    await_link(&mut target);
+    target.follow(primary.port());
+    target.await_link();
     // The set of `a` as a listpack, which Redis 7.2 introduced, with the version 6.
     let payload = b"\x14\x0a\x0a\0\0\0\x01\0\x81a\x02\xff\x06\0\x08\xed\xaa\x28\x91\x25\xae\x6e";
     assert_eq!(source.cmd(&[&b"RESTORE"[..], b"set", b"0", payload]).error(), None);

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Program, Server, TempDir};
 
-use crate::persistence::save_format::{digest, fill, stop};
+use crate::persistence::save_format::{fill, stop};
 
 pub(crate) fn backup_field(client: &mut Client, name: &str) -> String {
     client.info("persistence", &format!("backup_{name}"))
@@ -96,7 +96,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     let mut server = work.server(&[]);
     let mut client = server.client();
     fill(&mut client);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     assert_eq!(backup_field(&mut client, "enabled"), "0");
     // CONFIG SET may not change the destination, unless that was enabled at startup.
     let refused = client.cmd(&["CONFIG", "SET", "backup-url", &url]);
@@ -141,7 +141,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     assert_eq!(client.shown("CONFIG SET backup-schedule 1"), "OK");
     await_backup(&mut client);
     client.cmd(&["SET", "more", "x"]);
-    let changed = digest(&mut client);
+    let changed = client.digest();
     assert_ne!(changed, expected);
     await_backup(&mut client);
     stop(server);
@@ -149,16 +149,16 @@ fn a_backup_in_a_directory_can_be_restored() {
     // A new server restores the newest backup.
     let fresh = TempDir::new("backup-fresh");
     let server = fresh.server(&["--restore-url", &format!("{url}/")]);
-    assert_eq!(digest(&mut server.client()), changed);
+    assert_eq!(server.client().digest(), changed);
     assert_eq!(server.client().integer("FCALL one 0"), 1);
     assert!(fresh.path().join("dump.rdb").exists());
     server.client().cmd(&["SET", "own", "x"]);
-    let own = digest(&mut server.client());
+    let own = server.client().digest();
     assert_eq!(server.client().shown("SAVE"), "OK");
     stop(server);
     // A local data file takes precedence over the backup.
     let server = fresh.server(&["--restore-url", &url]);
-    assert_eq!(digest(&mut server.client()), own);
+    assert_eq!(server.client().digest(), own);
     assert!(server.log().contains("Starting from dump.rdb; ignoring restore-url"));
     stop(server);
 
@@ -166,12 +166,12 @@ fn a_backup_in_a_directory_can_be_restored() {
     let fresh = TempDir::new("backup-aof");
     let options = ["--restore-url", &url, "--appendonly", "yes"];
     let server = fresh.server(&options);
-    assert_eq!(digest(&mut server.client()), changed);
+    assert_eq!(server.client().digest(), changed);
     server.client().cmd(&["SET", "own", "x"]);
     wait_until("the AOF has a base of its own", || server.log().contains("AOF rewrite finished"));
     stop(server);
     let server = fresh.server(&options);
-    assert_eq!(digest(&mut server.client()), own);
+    assert_eq!(server.client().digest(), own);
     assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
     assert!(server.log().contains("The AOF ends at replication ID"), "{}", server.log());
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use ochre_testkit::{Client, Program, TempDir};
 
 use super::machine::{await_idle, await_info};
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 const AOF: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 const INCREMENT: &str = "appendonlydir/appendonly.aof.1.incr.aof";
@@ -174,8 +174,8 @@ fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
         let dir = TempDir::new("position");
         let replica = dir.server(&[AOF, &["--aof-timestamp-enabled", "yes"]].concat());
         let mut client = replica.client();
-        follow(&mut client, &primary);
-        await_link(&mut client);
+        client.follow(primary.port());
+        client.await_link();
         await_info(&mut client, "aof_rewrites", "1");
         for _ in 0..3 {
             writer.line("INCR n");

@@ -45,13 +45,6 @@ fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-fn info(client: &mut Client, field: &str) -> String {
-    let reply = client.cmd(&["INFO", "persistence"]);
-    let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
-    let prefix = format!("{field}:");
-    text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap_or_default().to_owned()
-}
-
 fn make_room(server: &Server) {
     set_limit(server, "unlimited");
 }
@@ -94,7 +87,7 @@ fn aof_writes_resume_when_disk_space_is_free() {
     let (count, error) = fill(&mut client);
     assert!(error.starts_with("MISCONF Errors writing to the AOF file: "), "{error}");
     assert!(count > LIMIT / 2048, "{count} keys fit");
-    assert_eq!(info(&mut client, "aof_last_write_status"), "err");
+    assert_eq!(client.info("persistence", "aof_last_write_status"), "err");
     // For every client, writes are refused and reads are served.
     let mut other = server.client();
     for line in
@@ -108,7 +101,7 @@ fn aof_writes_resume_when_disk_space_is_free() {
     assert_eq!(other.cmd(&["DBSIZE"]), Value::Integer(count as i64));
     make_room(&server);
     await_that("writes are taken again", || client.cmd(&["SET", "after", "x"]) == ok("OK"));
-    await_that("it says so", || info(&mut client, "aof_last_write_status") == "ok");
+    await_that("it says so", || client.info("persistence", "aof_last_write_status") == "ok");
     server.kill();
     // All acknowledged writes survive, including those whose disk write was delayed.
     let server = start(&dir, &[], &options);
@@ -128,9 +121,9 @@ fn a_rewrite_on_a_full_disk_changes_nothing() {
     let mut client = server.client();
     assert_eq!(client.cmd(&["SELECT", "3"]), ok("OK"));
     let (count, _) = fill(&mut client);
-    assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "ok");
+    assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
     client.cmd(&["BGREWRITEAOF"]);
-    await_that("it fails", || info(&mut client, "aof_last_bgrewrite_status") == "err");
+    await_that("it fails", || client.info("persistence", "aof_last_bgrewrite_status") == "err");
     assert_eq!(leftovers(&dir), [""; 0]);
     make_room(&server);
     await_that("writes are taken again", || client.cmd(&["SET", "after", "x"]) == ok("OK"));
@@ -190,7 +183,7 @@ fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
         assert_eq!(client.cmd(&["SET", &format!("key:{n}"), &value(n)]), ok("OK"));
     }
     client.cmd(&["BGSAVE"]);
-    await_that("BGSAVE fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
+    await_that("BGSAVE fails", || client.info("persistence", "rdb_last_bgsave_status") == "err");
     assert!(std::fs::read(dir.join("dump.rdb")).unwrap() == old, "the old file is untouched");
     assert_eq!(leftovers(&dir), [""; 0]);
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
@@ -201,7 +194,7 @@ fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
     assert_eq!(leftovers(&dir), [""; 0]);
     make_room(&server);
     client.cmd(&["BGSAVE"]);
-    await_that("BGSAVE works", || info(&mut client, "rdb_last_bgsave_status") == "ok");
+    await_that("BGSAVE works", || client.info("persistence", "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), ok("OK"));
     server.kill();
     let server = start(&dir, &[], &[]);
@@ -229,8 +222,8 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
     for round in 0..2 {
         client.cmd(&["BGREWRITEAOF"]);
         await_that("the rewrite fails", || {
-            info(&mut client, "aof_rewrite_in_progress") == "0"
-                && info(&mut client, "aof_last_bgrewrite_status") == "err"
+            client.info("persistence", "aof_rewrite_in_progress") == "0"
+                && client.info("persistence", "aof_last_bgrewrite_status") == "err"
         });
         assert_eq!(leftovers(&dir), [""; 0]);
         let key = format!("after:{round}");
@@ -238,8 +231,10 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
     }
     make_room(&server);
     client.cmd(&["BGREWRITEAOF"]);
-    await_that("the rewrite works", || info(&mut client, "aof_last_bgrewrite_status") == "ok");
-    await_that("it is over", || info(&mut client, "aof_rewrite_in_progress") == "0");
+    await_that("the rewrite works", || {
+        client.info("persistence", "aof_last_bgrewrite_status") == "ok"
+    });
+    await_that("it is over", || client.info("persistence", "aof_rewrite_in_progress") == "0");
     client.cmd(&["SET", "last", "x"]);
     server.kill();
     let server = start(&dir, &[], &options);

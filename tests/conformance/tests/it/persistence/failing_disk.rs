@@ -8,7 +8,7 @@ use ochre_testkit::raw::wait_until;
 
 use super::machine::{Stall, await_idle, await_info, fail, noise};
 use super::trial::Trial;
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 const EVERYSEC: &str = "--appendonly yes --appendfsync everysec";
 
@@ -89,8 +89,8 @@ fn a_replica_keeps_replicating_after_a_failed_fsync_and_acknowledges_once_repair
     let primary = ochre(&[]);
     let mut writer = primary.client();
     let mut trial = Trial::new(EVERYSEC);
-    follow(trial.client(), &primary);
-    await_link(trial.client());
+    trial.client().follow(primary.port());
+    trial.client().await_link();
     await_info(trial.client(), "aof_rewrites", "1");
     fail(&trial.disk, is_sync);
     writer.line("INCR n");

@@ -4,7 +4,7 @@ use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server};
 
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 const VALUE_BYTES: usize = 3000;
 
@@ -235,8 +235,8 @@ fn no_copy_of_a_large_write_counts_against_maxmemory() {
     let servers =
         [(); 2].map(|()| ochre(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]));
     let mut clients = servers.each_ref().map(Server::client);
-    follow(&mut clients[1], &servers[0]);
-    await_link(&mut clients[1]);
+    clients[1].follow(servers[0].port());
+    clients[1].await_link();
     let script = "for _ = 1, 5000 do redis.call('SET', 'key', ('x'):rep(10000)) end return 1";
     assert_eq!(clients[0].integer(&format!("EVAL \"{script}\" 0")), 1);
     assert!(clients[0].line("WAITAOF 1 1 0").error().is_none());

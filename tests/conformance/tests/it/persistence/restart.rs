@@ -47,10 +47,6 @@ fn fill(client: &mut Client) {
     }
 }
 
-fn digest(client: &mut Client) -> Value {
-    client.cmd(&["DEBUG", "DIGEST"])
-}
-
 fn stop(mut server: Server) {
     let mut client = server.client();
     client.send(&["SHUTDOWN"]);
@@ -64,21 +60,21 @@ fn snapshots_survive_a_restart() {
     let server = dir.server(&["--save", "3600 1"]);
     let mut client = server.client();
     fill(&mut client);
-    let before = digest(&mut client);
+    let before = client.digest();
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     assert_eq!(client.cmd(&["DEBUG", "RELOAD"]), Value::Status(b"OK".to_vec()));
-    assert_eq!(digest(&mut client), before);
+    assert_eq!(client.digest(), before);
     client.cmd(&["SET", "late", "x"]);
-    let last = digest(&mut client);
+    let last = client.digest();
     // Shutdown saves a snapshot, because save points are configured.
     stop(server);
     let server = dir.server(&["--save", ""]);
-    assert_eq!(digest(&mut server.client()), last);
+    assert_eq!(server.client().digest(), last);
     // Without save points, shutdown does not save.
     server.client().cmd(&["SET", "never", "x"]);
     stop(server);
     let server = dir.server(&["--save", ""]);
-    assert_eq!(digest(&mut server.client()), last);
+    assert_eq!(server.client().digest(), last);
 }
 
 /// Ochre and redis-server load each other's RDB files.
@@ -89,18 +85,18 @@ fn ochre_and_redis_load_each_others_snapshots() {
     let ours = dir.server(&["--compat", "redis-7.0", "--save", ""]);
     let mut client = ours.client();
     fill(&mut client);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
     client.send(&["SHUTDOWN", "NOSAVE"]);
     let theirs = dir.run(&Program::Redis7, &["--save", ""]);
     let mut client = theirs.client();
-    assert_eq!(digest(&mut client), expected, "redis-server reads our file");
+    assert_eq!(client.digest(), expected, "redis-server reads our file");
     client.cmd(&["SET", "theirs", "x"]);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     client.cmd(&["SAVE"]);
     client.send(&["SHUTDOWN", "NOSAVE"]);
     let ours = dir.server(&["--save", ""]);
-    assert_eq!(digest(&mut ours.client()), expected, "we read its file");
+    assert_eq!(ours.client().digest(), expected, "we read its file");
 }
 
 #[test]
@@ -129,18 +125,11 @@ fn bgsave_saves_while_clients_write() {
     assert_eq!(client.cmd(&["EXISTS", "key:0", "new:0"]), Value::Integer(1));
 }
 
-fn info(client: &mut Client, field: &str) -> String {
-    let Value::Bulk(text) = client.cmd(&["INFO", "persistence"]) else { panic!("a text") };
-    let text = String::from_utf8(text).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(&format!("{field}:")));
-    line.unwrap_or_default().to_owned()
-}
-
 fn wait_until_saved(client: &mut Client) {
-    while info(client, "rdb_bgsave_in_progress") != "0" {
+    while client.info("persistence", "rdb_bgsave_in_progress") != "0" {
         sleep(Duration::from_millis(5));
     }
-    assert_eq!(info(client, "rdb_last_bgsave_status"), "ok");
+    assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
 }
 
 #[test]
@@ -158,25 +147,25 @@ fn the_append_only_file_survives_kill() {
         client.cmd(&["EXEC"]);
         client.cmd(&["SPOP", "bigset", "10"]);
         client.cmd(&["EVAL", "redis.call('set','s1','a') redis.call('incr','counter')", "0"]);
-        let before = digest(&mut client);
+        let before = client.digest();
         server.kill();
         let server = dir.server(&options);
         let mut client = server.client();
-        assert_eq!(digest(&mut client), before, "after a restart, {sync}");
+        assert_eq!(client.digest(), before, "after a restart, {sync}");
         assert_eq!(client.cmd(&["DEBUG", "LOADAOF"]), Value::Status(b"OK".to_vec()));
-        assert_eq!(digest(&mut client), before, "read again, {sync}");
+        assert_eq!(client.digest(), before, "read again, {sync}");
         client.cmd(&["BGREWRITEAOF"]);
         client.cmd(&["SET", "after", "rewrite"]);
-        while info(&mut client, "aof_rewrite_in_progress") != "0" {
+        while client.info("persistence", "aof_rewrite_in_progress") != "0" {
             client.cmd(&["INCR", "counter"]);
         }
-        assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "ok");
+        assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
         client.cmd(&["SET", "last", "x"]);
-        let before = digest(&mut client);
+        let before = client.digest();
         let mut server = server;
         server.kill();
         let server = dir.server(&options);
-        assert_eq!(digest(&mut server.client()), before, "after a rewrite, {sync}");
+        assert_eq!(server.client().digest(), before, "after a rewrite, {sync}");
         server.client().cmd(&["FLUSHALL"]);
     }
 }
@@ -190,16 +179,16 @@ fn ochre_and_redis_load_each_others_aof() {
     let mut ours = dir.server(&[&options[..], &["--compat", "redis-7.0"]].concat());
     let mut client = ours.client();
     fill(&mut client);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     ours.kill();
     let mut theirs = dir.run(&Program::Redis7, &options);
     let mut client = theirs.client();
-    assert_eq!(digest(&mut client), expected, "redis-server reads our files");
+    assert_eq!(client.digest(), expected, "redis-server reads our files");
     client.cmd(&["SET", "theirs", "x"]);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     theirs.kill();
     let ours = dir.server(&options);
-    assert_eq!(digest(&mut ours.client()), expected, "we read its files");
+    assert_eq!(ours.client().digest(), expected, "we read its files");
 }
 
 /// The current increment of the only append-only file in a directory.
@@ -286,16 +275,16 @@ fn the_append_only_file_is_switched_on_and_off() {
         sleep(Duration::from_millis(1));
     }
     client.cmd(&["SET", "after", "x"]);
-    let before = digest(&mut client);
+    let before = client.digest();
     client.cmd(&["DEBUG", "LOADAOF"]);
-    assert_eq!(digest(&mut client), before);
+    assert_eq!(client.digest(), before);
     let mut server = server;
     server.kill();
     let server = dir.server(&["--appendonly", "yes", "--save", ""]);
     let mut client = server.client();
-    assert_eq!(digest(&mut client), before);
+    assert_eq!(client.digest(), before);
     client.cmd(&["CONFIG", "SET", "appendonly", "no"]);
-    while info(&mut client, "aof_enabled") != "0" {
+    while client.info("persistence", "aof_enabled") != "0" {
         sleep(Duration::from_millis(5));
     }
 }
@@ -328,12 +317,14 @@ fn writes_stop_while_snapshots_fail() {
     client.cmd(&["SET", "k", "v"]);
     std::fs::create_dir(dir.join("dump.rdb")).unwrap();
     client.cmd(&["BGSAVE"]);
-    wait_until("the status is err", || info(&mut client, "rdb_last_bgsave_status") == "err");
+    wait_until("the status is err", || {
+        client.info("persistence", "rdb_last_bgsave_status") == "err"
+    });
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     std::fs::remove_dir(dir.join("dump.rdb")).unwrap();
-    wait_until("the status is ok", || info(&mut client, "rdb_last_bgsave_status") == "ok");
+    wait_until("the status is ok", || client.info("persistence", "rdb_last_bgsave_status") == "ok");
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 

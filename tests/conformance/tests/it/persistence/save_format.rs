@@ -42,10 +42,6 @@ pub(crate) fn fill(client: &mut Client) {
     }
 }
 
-pub(crate) fn digest(client: &mut Client) -> Value {
-    client.cmd(&["DEBUG", "DIGEST"])
-}
-
 /// Ends a server without a snapshot.
 pub(crate) fn stop(mut server: Server) {
     server.client().send(&["SHUTDOWN", "NOSAVE"]);
@@ -89,7 +85,7 @@ fn each_format_is_loaded_by_its_server() {
         let server = dir.server(&["--compat", "redis-8", "--save-format", format]);
         let mut client = server.client();
         fill(&mut client);
-        let expected = digest(&mut client);
+        let expected = client.digest();
         assert_eq!(client.shown("SAVE"), "OK", "{format}");
         stop(server);
         let file = dir.join("dump.rdb");
@@ -98,7 +94,7 @@ fn each_format_is_loaded_by_its_server() {
         for program in &Program::ochre_and(&programs) {
             let theirs = dir.run(program, &[]);
             let mut client = theirs.client();
-            assert_eq!(digest(&mut client), expected, "{} reads {format}", program.name());
+            assert_eq!(client.digest(), expected, "{} reads {format}", program.name());
             assert_eq!(client.integer("FCALL one 0"), 1, "{} reads {format}", program.name());
             let pending = "[(int) 1, \"1-1\", \"1-1\", [[\"me\", \"1\"]]]";
             assert_eq!(client.shown("XPENDING stream group"), pending);
@@ -107,7 +103,7 @@ fn each_format_is_loaded_by_its_server() {
         // Ochre loads the file too.
         std::fs::write(&file, bytes).unwrap();
         let ours = dir.server(&[]);
-        assert_eq!(digest(&mut ours.client()), expected, "we read {format}");
+        assert_eq!(ours.client().digest(), expected, "we read {format}");
     }
 }
 
@@ -123,10 +119,10 @@ fn append_only_files_move_to_redis_7() {
     client.cmd(&["BGREWRITEAOF"]);
     wait_until("the end of the rewrite", || client.info("persistence", "aof_rewrites") == "1");
     client.cmd(&["SET", "late", "x"]);
-    let expected = digest(&mut client);
+    let expected = client.digest();
     stop(server);
     let theirs = dir.run(&Program::Redis7, &["--appendonly", "yes"]);
-    assert_eq!(digest(&mut theirs.client()), expected);
+    assert_eq!(theirs.client().digest(), expected);
 }
 
 #[test]

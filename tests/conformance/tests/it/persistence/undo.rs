@@ -4,7 +4,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::cluster::nodes::Cluster;
-use crate::replication::replica::{await_link, follow, ochre, same, write};
+use crate::replication::replica::{ochre, same, write};
 use crate::support::{await_blocked, text_of};
 
 const AOF: &[&str] = &["--appendonly", "yes", "--enable-debug-command", "yes"];
@@ -77,8 +77,8 @@ fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
     let replica = ochre(&[]);
     let mut client = primary.client();
     let mut follower = replica.client();
-    follow(&mut follower, &primary);
-    await_link(&mut follower);
+    follower.follow(primary.port());
+    follower.await_link();
     write(&mut client, 1, 1500);
     rewrite(&mut client);
     write(&mut client, 2, 1500);
@@ -189,8 +189,8 @@ fn a_replica_can_undo_a_flush_after_its_promotion() {
     let replica = ochre(AOF);
     let mut client = primary.client();
     let mut follower = replica.client();
-    follow(&mut follower, &primary);
-    await_link(&mut follower);
+    follower.follow(primary.port());
+    follower.await_link();
     // After a full synchronization, the replica's AOF begins anew.
     run(&mut client, "MSET a 1 b 2;WAITAOF 0 1 0;FLUSHALL;SET b 3;WAIT 1 0");
     let id = first(&mut follower, "id").integer().unwrap();

@@ -9,7 +9,6 @@ use std::process::Command;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, Value, tier};
 
-use crate::replication::replica::stat;
 use crate::support::anonymous_peak;
 
 const MB: u64 = 1 << 20;
@@ -48,7 +47,7 @@ fn full_cache_with(options: &[&str]) -> Option<(Server, Client)> {
     for n in 0..600 {
         assert!(client.cmd(&["SET", &format!("k{n}"), &value, "EX", "9999"]).error().is_none());
     }
-    assert!(stat(&mut client, "evicted_keys") > 0);
+    assert!(client.stat("evicted_keys") > 0);
     Some((server, client))
 }
 
@@ -107,7 +106,7 @@ fn one_pipeline_cannot_pass_maxmemory_clients() {
 
     let mut greedy = server.client();
     greedy.send_raw("LRANGE q 0 -1\r\n".repeat(400).as_bytes());
-    wait_until("it is evicted", || stat(client, "evicted_clients") == 1);
+    wait_until("it is evicted", || client.stat("evicted_clients") == 1);
     assert_peak_below(&server, before + 34 * MB);
 }
 
@@ -215,7 +214,7 @@ fn subscribers_that_do_not_read_are_closed_before_the_kernel_would_kill() {
     for _ in 0..400 {
         assert!(client.cmd(&["PUBLISH", "news", &message]).error().is_none());
     }
-    wait_until("some are evicted", || stat(&mut client, "evicted_clients") > 0);
+    wait_until("some are evicted", || client.stat("evicted_clients") > 0);
     assert_peak_below(&server, CONTAINER + 2 * MB);
 }
 
@@ -231,7 +230,7 @@ fn one_message_to_many_subscribers_cannot_pass_maxmemory_clients() {
     let before = anonymous_peak(&server);
 
     client.cmd(&["PUBLISH", "news", &"m".repeat(8 << 20)]);
-    wait_until("some are evicted", || stat(client, "evicted_clients") > 20);
+    wait_until("some are evicted", || client.stat("evicted_clients") > 20);
     assert_peak_below(&server, before + 100 * MB);
 }
 

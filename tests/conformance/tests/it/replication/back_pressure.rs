@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use ochre_testkit::{Client, Server};
 
-use super::replica::{await_link, follow, ochre};
+use super::replica::ochre;
 
 /// A primary whose replica is dropped when it is 2 MB behind, and that replica.
 fn pair(timeout_ms: &str) -> [Server; 2] {
     let primary = ochre(&["--client-output-buffer-limit", "replica 2mb 0 0"]);
     let replica = ochre(&[]);
-    follow(&mut replica.client(), &primary);
-    await_link(&mut replica.client());
+    replica.client().follow(primary.port());
+    replica.client().await_link();
 
     let mut client = primary.client();
     client.line(&format!("CONFIG SET repl-backpressure-size 200kb sync-timeout {timeout_ms}"));

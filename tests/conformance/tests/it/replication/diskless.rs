@@ -7,7 +7,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Program, Server, Value};
 
-use crate::replication::replica::{await_link, follow, is_linked, same, write};
+use crate::replication::replica::{same, write};
 
 /// Starts an Ochre primary with diskless sync and a delay of `delay` seconds.
 fn primary(delay: &str, options: &[&str]) -> Server {
@@ -20,10 +20,6 @@ fn replica(program: &Program, options: &[&str]) -> Server {
     let mut all = vec!["--enable-debug-command", "yes"];
     all.extend_from_slice(options);
     Server::start(program, &all)
-}
-
-fn stat(client: &mut Client, field: &str) -> i64 {
-    client.info("stats", field).parse().unwrap_or(-1)
 }
 
 /// The state of the first replica.
@@ -87,13 +83,13 @@ fn redis_and_valkey_load_a_diskless_snapshot() {
     for (program, options) in programs {
         let server = replica(&program, options);
         let mut theirs = server.client();
-        let before = stat(&mut client, "sync_full");
-        follow(&mut theirs, &primary);
+        let before = client.stat("sync_full");
+        theirs.follow(primary.port());
         write(&mut client, 2, 500);
-        await_link(&mut theirs);
+        theirs.await_link();
         write(&mut client, 3, 100);
         same(&mut client, &mut [&mut theirs]);
-        assert_eq!(stat(&mut client, "sync_full"), before + 1, "{}", program.name());
+        assert_eq!(client.stat("sync_full"), before + 1, "{}", program.name());
     }
     let log = primary.log();
     assert!(log.contains("Starting BGSAVE for SYNC with target: replicas sockets"), "{log}");
@@ -177,7 +173,7 @@ fn replicas_that_come_together_share_a_snapshot() {
     let servers: Vec<Server> = (0..3).map(|_| replica(&Program::Ochre, &[])).collect();
     let mut clients: Vec<Client> = servers.iter().map(Server::client).collect();
     for (n, theirs) in clients.iter_mut().enumerate() {
-        follow(theirs, &primary);
+        theirs.follow(primary.port());
         if n < 2 {
             wait_until("it waits", || {
                 let count = client.info("replication", "connected_slaves");
@@ -197,8 +193,8 @@ fn replicas_that_come_together_share_a_snapshot() {
     let began = Instant::now();
     let late = replica(&Program::Ochre, &[]);
     let mut theirs = late.client();
-    follow(&mut theirs, &primary);
-    await_link(&mut theirs);
+    theirs.follow(primary.port());
+    theirs.await_link();
     assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
@@ -217,14 +213,14 @@ fn a_replica_that_connects_during_a_transfer_waits_for_the_next() {
     });
     let server = replica(&Program::Ochre, &[]);
     let mut theirs = server.client();
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     wait_until("there are two", || client.info("replication", "connected_slaves") == "2");
     // One snapshot at a time; the server continues meanwhile.
     let refused = client.shown("BGSAVE");
     assert!(refused.contains("in progress"), "{refused}");
     assert!(client.shown("BGREWRITEAOF").contains("scheduled"));
     write(&mut client, 7, 300);
-    assert!(!is_linked(&mut theirs));
+    assert!(!theirs.is_linked());
     drop(stalled);
     same(&mut client, &mut [&mut theirs]);
     assert!(primary.log().contains("all replicas have disconnected"));
@@ -244,7 +240,7 @@ fn a_stalled_replica_is_dropped_and_the_others_get_the_snapshot() {
     let _stalled = bare(&primary, &["eof", "psync2"]);
     let server = replica(&Program::Ochre, &["--repl-timeout", "60"]);
     let mut theirs = server.client();
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     wait_until("the slow one is dropped", || {
         primary.log().contains("Disconnecting timedout replica (full sync)")
     });
@@ -277,7 +273,7 @@ fn swap(is_same: bool, fails: bool) {
     ]);
     let server = replica(&Program::Ochre, &["--repl-diskless-load", "swapdb"]);
     let mut theirs = server.client();
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     same(&mut client, &mut [&mut theirs]);
     let mut watcher = server.client();
     if !is_same {
@@ -293,7 +289,7 @@ fn swap(is_same: bool, fails: bool) {
     fill(&mut client, 5000);
     client.cmd(&["SET", "fresh", "1"]);
     client.cmd(&["DEL", "old"]);
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     let field = if is_same { "async_loading" } else { "loading" };
     wait_until("it loads", || theirs.info("persistence", field) == "1");
     let other = if is_same { "loading" } else { "async_loading" };
@@ -360,8 +356,8 @@ fn a_replica_that_cannot_write_to_its_disk_keeps_replicating() {
     let primary = primary("0", &[]);
     let server = Server::ochre(&["--save", "3600 100000"]);
     let mut theirs = server.client();
-    follow(&mut theirs, &primary);
-    await_link(&mut theirs);
+    theirs.follow(primary.port());
+    theirs.await_link();
     // A directory cannot be replaced by a file.
     std::fs::remove_file(server.dir().join("dump.rdb")).unwrap();
     std::fs::create_dir(server.dir().join("dump.rdb")).unwrap();
@@ -393,8 +389,8 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
         let options = ["--save", "3600 100000", "--repl-diskless-load", mode];
         let mut server = dir.server(&options);
         let mut theirs = server.client();
-        follow(&mut theirs, &primary);
-        await_link(&mut theirs);
+        theirs.follow(primary.port());
+        theirs.await_link();
         wait_until("it is on disk", || dir.join("dump.rdb").exists());
         server.kill();
         let server = dir.server(&options);
@@ -415,8 +411,8 @@ fn the_snapshot_of_a_sync_is_removed_if_persistence_is_off() {
     ] {
         let server = replica(&Program::Ochre, options);
         let mut theirs = server.client();
-        follow(&mut theirs, &primary);
-        await_link(&mut theirs);
+        theirs.follow(primary.port());
+        theirs.await_link();
         assert_eq!(theirs.shown("GET k"), "\"v\"");
         let files = std::fs::read_dir(server.dir()).unwrap();
         let names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();

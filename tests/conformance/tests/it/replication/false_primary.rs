@@ -72,7 +72,7 @@ fn received(dir: &TempDir) -> usize {
     names.filter(|name| name.to_string_lossy().starts_with("temp-received")).count()
 }
 
-fn follow(server: &Server, port: u16) {
+fn write_and_follow(server: &Server, port: u16) {
     let mut client = server.client();
     assert_eq!(client.shown("SET k v"), "OK");
     assert_eq!(client.shown(&format!("REPLICAOF 127.0.0.1 {port}")), "OK");
@@ -82,7 +82,7 @@ fn follow(server: &Server, port: u16) {
 fn an_absurd_size_is_refused_at_once() {
     let dir = TempDir::new("absurd");
     let server = dir.server(&[]);
-    follow(&server, start("9999999999999999", LONG_STRING));
+    write_and_follow(&server, start("9999999999999999", LONG_STRING));
     wait_until("it is refused", || {
         let log = server.log();
         log.contains("does not fit on the disk") && log.contains("have to stay free")
@@ -96,7 +96,7 @@ fn an_absurd_size_is_refused_at_once() {
 fn a_partly_received_snapshot_is_removed_at_the_next_start() {
     let dir = TempDir::new("endless");
     let mut server = dir.server(&[]);
-    follow(&server, start(STREAM, LONG_STRING));
+    write_and_follow(&server, start(STREAM, LONG_STRING));
     wait_until("some has arrived", || received(&dir) == 1);
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     server.kill();
@@ -110,7 +110,7 @@ fn a_partly_received_snapshot_is_removed_at_the_next_start() {
 fn bytes_that_are_no_snapshot_are_not_written() {
     for head in [&b""[..], b"REDIS0009"] {
         let server = Server::ochre(&[]);
-        follow(&server, start(STREAM, head));
+        write_and_follow(&server, start(STREAM, head));
         wait_until("it is refused", || server.log().contains("cannot be loaded"));
         assert_eq!(server.client().shown("GET k"), "\"v\"");
     }

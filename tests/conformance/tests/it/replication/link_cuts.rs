@@ -17,23 +17,15 @@ use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Server};
 
 use crate::replication::relay::{CLOSED, HOLD, LOOK, PASS, Relay, SLOW, SWALLOW};
-use crate::replication::replica::{await_link, ochre, same, write};
+use crate::replication::replica::{ochre, same, write};
 use crate::{PrintSeed, seed};
 
 fn rounds(default: u64) -> u64 {
     std::env::var("OCHRE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-fn stat(client: &mut Client, field: &str) -> u64 {
-    client.info("stats", field).parse().unwrap()
-}
-
 fn memory(client: &mut Client, field: &str) -> u64 {
     client.info("memory", field).parse().unwrap()
-}
-
-fn follow(replica: &mut Client, relay: &Relay) {
-    replica.cmd(&["REPLICAOF", "127.0.0.1", &relay.port.to_string()]);
 }
 
 /// Runs `body` under write load, and waits for the writers to finish.
@@ -91,13 +83,13 @@ fn every_disconnection_needs_only_a_partial_synchronisation() {
     let mut client = primary.client();
     let mut theirs = replica.client();
     let relay = Relay::start(primary.port());
-    follow(&mut theirs, &relay);
-    await_link(&mut theirs);
+    theirs.follow(relay.port);
+    theirs.await_link();
     let before = [&mut client, &mut theirs].map(|client| memory(client, "used_memory"));
     let mut rng = Rng::new(seed);
     under_load(&primary, seed, || {
         for round in 0..rounds(100) {
-            let partial = stat(&mut client, "sync_partial_ok");
+            let partial = client.stat("sync_partial_ok");
             relay.set([PASS, PASS, HOLD, SWALLOW, SLOW][rng.below(5) as usize]);
             sleep(Duration::from_millis(rng.below(60)));
             relay.cut();
@@ -108,15 +100,15 @@ fn every_disconnection_needs_only_a_partial_synchronisation() {
                 relay.cut();
             }
             wait_until(&format!("it goes on after round {round}"), || {
-                stat(&mut client, "sync_partial_ok") > partial
+                client.stat("sync_partial_ok") > partial
             });
             // A link that breaks right after connecting is retried only after a second.
             sleep(Duration::from_millis(100));
         }
     });
     same(&mut client, &mut [&mut theirs]);
-    assert_eq!(stat(&mut client, "sync_full"), 1);
-    assert!(stat(&mut client, "sync_partial_ok") >= rounds(100));
+    assert_eq!(client.stat("sync_full"), 1);
+    assert!(client.stat("sync_partial_ok") >= rounds(100) as i64);
     client.cmd(&["FLUSHALL"]);
     // A final write trims the backlog to its smaller size.
     for server in [&primary, &replica] {
@@ -147,7 +139,7 @@ fn snapshots_that_are_cut_short_leave_nothing_behind() {
     }
     let relay = Relay::start(primary.port());
     relay.set(SLOW);
-    follow(&mut theirs, &relay);
+    theirs.follow(relay.port);
     let mut rng = Rng::new(seed);
     under_load(&primary, seed, || {
         for round in 0..rounds(100).div_ceil(10) {
@@ -171,7 +163,7 @@ fn snapshots_that_are_cut_short_leave_nothing_behind() {
     });
     client.cmd(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
     same(&mut client, &mut [&mut theirs]);
-    assert!(stat(&mut client, "sync_full") >= rounds(100).div_ceil(10));
+    assert!(client.stat("sync_full") >= rounds(100).div_ceil(10) as i64);
     client.cmd(&["FLUSHALL"]);
     client.cmd(&["SET", "last", "1"]);
     same(&mut client, &mut [&mut theirs]);

@@ -14,7 +14,7 @@ use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
 
 use super::false_primary::await_psync;
 use super::replay::copy;
-use super::replica::{await_link, follow, ochre};
+use super::replica::ochre;
 use crate::{PrintSeed, seed};
 
 /// Options with which even a few commands make a window.
@@ -41,7 +41,7 @@ fn record(program: &Program, work: impl FnOnce(&mut Client)) -> Vec<u8> {
 
     let mut client = primary.client();
     work(&mut client);
-    link.raw(offset(&mut client))
+    link.raw(client.repl_offset())
 }
 
 /// Writes to the ring, with transactions and commands across shards and databases between.
@@ -82,10 +82,6 @@ fn generated_stream(seed: u64) -> Vec<u8> {
     });
     time::sleep(SHORT_TTL);
     stream
-}
-
-fn offset(client: &mut Client) -> usize {
-    client.info("replication", "master_repl_offset").parse().unwrap()
 }
 
 /// A server's offset and digest at one moment.
@@ -130,7 +126,7 @@ impl<'s> Replica<'s> {
         await_psync(&mut link).unwrap();
         write!(link, "+FULLRESYNC {} 0\r\n$18\r\n", "a".repeat(40)).unwrap();
         link.write_all(b"REDIS0009\xff\0\0\0\0\0\0\0\0").unwrap();
-        await_link(&mut client);
+        client.await_link();
         Self { server, client, link, stream, sent: 0 }
     }
 
@@ -141,7 +137,7 @@ impl<'s> Replica<'s> {
 
     fn apply_up_to(&mut self, end: usize) {
         self.send_up_to(end);
-        wait_until("the replica has applied all", || offset(&mut self.client) == end);
+        wait_until("the replica has applied all", || self.client.repl_offset() == end);
     }
 
     /// Lets the replica begin to apply so many bytes, which have all arrived.
@@ -154,8 +150,8 @@ impl<'s> Replica<'s> {
         });
         self.client.line("CLIENT UNPAUSE");
 
-        let before = offset(&mut self.client);
-        while before + BURST / 2 < self.sent && offset(&mut self.client) == before {}
+        let before = self.client.repl_offset();
+        while before + BURST / 2 < self.sent && self.client.repl_offset() == before {}
     }
 
     fn was_parallel(&mut self) -> bool {
@@ -200,8 +196,8 @@ fn assert_readers_see_prefixes(stream: &[u8], options: &[&str]) {
 fn check_readers(stream: &[u8], options: &[&str]) -> bool {
     let mut replica = Replica::start(stream, options);
     let chained = ochre(&SMALL_WINDOWS);
-    follow(&mut chained.client(), &replica.server);
-    await_link(&mut chained.client());
+    chained.client().follow(replica.server.port());
+    chained.client().await_link();
 
     let mut looks = Vec::new();
     while replica.sent < stream.len() {
@@ -262,7 +258,7 @@ fn enter_slow_window(replica: &mut Replica<'_>) {
     let before = replica.client.info("keyspace", "db0");
     replica.send_up_to(replica.stream.len());
     wait_until("the window has begun", || replica.client.info("keyspace", "db0") != before);
-    assert_eq!(offset(&mut replica.client), start, "the window has ended");
+    assert_eq!(replica.client.repl_offset(), start, "the window has ended");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, time};
 
-use crate::replication::replica::{await_link, follow, is_linked, ochre, same, stat};
+use crate::replication::replica::{ochre, same};
 use crate::support::reply_text;
 
 const MB: u64 = 1 << 20;
@@ -21,7 +21,7 @@ fn slow_primary(options: &[&str]) -> (Server, Client) {
 
 /// Makes `replica` follow, and returns once its snapshot has begun.
 fn begin_sync(replica: &mut Client, primary: &Server) {
-    follow(replica, primary);
+    replica.follow(primary.port());
     wait_until("it transfers", || replica.info("replication", "master_sync_in_progress") == "1");
 }
 
@@ -58,11 +58,11 @@ fn the_replica_holds_the_writes_of_a_transfer_that_exceed_its_output_limit() {
         let mut theirs = replica.client();
         begin_sync(&mut theirs, &primary);
         write_steadily(&mut ours);
-        assert!(!is_linked(&mut theirs));
+        assert!(!theirs.is_linked());
 
-        await_link(&mut theirs);
+        theirs.await_link();
         same(&mut ours, &mut [&mut theirs]);
-        assert_eq!(stat(&mut ours, "sync_full"), 1, "{load}");
+        assert_eq!(ours.stat("sync_full"), 1, "{load}");
         assert!(buffered(&replica) > 3 * MB);
     }
 }
@@ -75,16 +75,16 @@ fn the_replica_reads_the_stream_while_it_loads_a_file() {
     let mut ours = primary.client();
     let mut theirs = replica.client();
     ours.line("DEBUG POPULATE 200");
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     wait_until("it loads", || theirs.info("persistence", "loading") == "1");
     write_steadily(&mut ours);
 
     // The primary no longer has these writes, so only the buffer can save a second transfer.
     assert_eq!(ours.integer("CLIENT KILL TYPE replica"), 1);
-    wait_until("it has resumed", || stat(&mut ours, "sync_partial_ok") == 1);
-    await_link(&mut theirs);
+    wait_until("it has resumed", || ours.stat("sync_partial_ok") == 1);
+    theirs.await_link();
     same(&mut ours, &mut [&mut theirs]);
-    assert_eq!(stat(&mut ours, "sync_full"), 1);
+    assert_eq!(ours.stat("sync_full"), 1);
     assert!(buffered(&replica) > 3 * MB);
 }
 
@@ -101,9 +101,9 @@ fn the_primary_holds_what_exceeds_the_replicas_buffer_and_shows_it() {
         write_steadily(&mut ours);
         assert_eq!(omem_of_replica(&mut ours) / MB, held_mb, "{option}");
 
-        await_link(&mut theirs);
+        theirs.await_link();
         same(&mut ours, &mut [&mut theirs]);
-        assert_eq!(stat(&mut ours, "sync_full"), 1);
+        assert_eq!(ours.stat("sync_full"), 1);
         assert_eq!(omem_of_replica(&mut ours), 0);
     }
 }
@@ -120,15 +120,15 @@ fn a_replica_that_is_too_busy_to_read_shows_that_it_lives() {
         let mut theirs = replica.client();
         ours.line("DEBUG POPULATE 80 key 100000");
 
-        follow(&mut theirs, &primary);
+        theirs.follow(primary.port());
         wait_until("it loads", || theirs.info("persistence", "loading") == "1");
         time::sleep(Duration::from_secs(7));
         theirs.line("CONFIG SET key-load-delay 0");
 
-        await_link(&mut theirs);
+        theirs.await_link();
         same(&mut ours, &mut [&mut theirs]);
         assert!(!primary.log().contains("timedout"), "{load}");
-        assert_eq!(stat(&mut ours, "sync_full") + stat(&mut ours, "sync_partial_ok"), 1);
+        assert_eq!(ours.stat("sync_full") + ours.stat("sync_partial_ok"), 1);
     }
 }
 
@@ -154,15 +154,15 @@ fn the_buffered_stream_outlasts_a_pause_with_a_broken_link() {
     let mut ours = primary.client();
     let mut theirs = replica.client();
     ours.line("DEBUG POPULATE 200");
-    follow(&mut theirs, &primary);
+    theirs.follow(primary.port());
     wait_until("it loads", || theirs.info("persistence", "loading") == "1");
     write_steadily(&mut ours);
 
     assert_eq!(theirs.shown("CLIENT PAUSE 15000 WRITE"), "OK");
     assert_eq!(ours.integer("CLIENT KILL TYPE replica"), 1);
-    wait_until("it has resumed", || stat(&mut ours, "sync_partial_ok") == 1);
+    wait_until("it has resumed", || ours.stat("sync_partial_ok") == 1);
     same(&mut ours, &mut [&mut theirs]);
-    assert_eq!(stat(&mut ours, "sync_full"), 1);
+    assert_eq!(ours.stat("sync_full"), 1);
 }
 
 /// One iteration of the primary writes more than a socket holds.

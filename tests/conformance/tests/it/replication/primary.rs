@@ -5,20 +5,23 @@ use std::time::Duration;
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value};
 
-fn info(client: &mut Client, field: &str) -> String {
-    let Value::Bulk(text) = client.cmd(&["INFO", "replication"]) else { panic!("a text") };
-    let text = String::from_utf8(text).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(&format!("{field}:")));
-    line.unwrap_or_default().to_owned()
-}
-
 /// Waits until the replica reaches the primary's current offset, and compares the data.
 fn wait_for_same(primary: &mut Client, replica: &mut Client) {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
-        let ours: i64 = info(primary, "master_repl_offset").parse().unwrap();
-        let theirs: i64 = info(replica, "slave_repl_offset").parse().unwrap_or(-1);
-        if theirs >= ours && info(replica, "master_link_status") == "up" {
+        let ours: i64 = primary
+            .find_info("replication", "master_repl_offset")
+            .unwrap_or_default()
+            .parse()
+            .unwrap();
+        let theirs: i64 = replica
+            .find_info("replication", "slave_repl_offset")
+            .unwrap_or_default()
+            .parse()
+            .unwrap_or(-1);
+        if theirs >= ours
+            && replica.find_info("replication", "master_link_status").unwrap_or_default() == "up"
+        {
             break;
         }
         assert!(Instant::now() < deadline, "the replica is at {theirs} of {ours}");
@@ -86,7 +89,7 @@ fn follows(io_threads: &str) {
     // Keep writing during the full synchronization.
     write(&mut client, 200, 200);
     wait_for_same(&mut client, &mut follower);
-    assert_eq!(info(&mut client, "connected_slaves"), "1");
+    assert_eq!(client.find_info("replication", "connected_slaves").unwrap_or_default(), "1");
     // With one replica connected, require two and then one.
     client.cmd(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
     let Value::Error(text) = client.cmd(&["SET", "k", "v"]) else { panic!("refused") };

@@ -19,7 +19,7 @@ use ochre_testkit::generator::{self, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, TempDir, Value, time};
 
-use super::replica::{await_link, follow, ochre};
+use super::replica::ochre;
 use crate::{PrintSeed, seed};
 
 /// Defaults that only the primary has. The log must not depend on them.
@@ -66,8 +66,8 @@ impl Deployment {
         let mut client = replica.client();
         client.line("REPLICAOF NO ONE");
         client.line("DEBUG CHANGE-REPL-ID");
-        follow(&mut client, &self.primary);
-        await_link(&mut client);
+        client.follow(self.primary.port());
+        client.await_link();
     }
 
     fn await_snapshots(&mut self) {

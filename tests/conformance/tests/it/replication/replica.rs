@@ -84,20 +84,6 @@ pub(crate) fn write(client: &mut Client, seed: u64, count: usize) {
     client.cmd(&["SELECT", "0"]);
 }
 
-pub(crate) fn follow(replica: &mut Client, primary: &Server) {
-    let port = primary.port().to_string();
-    let reply = replica.cmd(&["REPLICAOF", "127.0.0.1", &port]);
-    assert!(matches!(reply, Value::Status(_)), "{reply:?}");
-}
-
-pub(crate) fn is_linked(replica: &mut Client) -> bool {
-    replica.info("replication", "master_link_status") == "up"
-}
-
-pub(crate) fn await_link(replica: &mut Client) {
-    wait_until("the link is up", || is_linked(replica));
-}
-
 /// Waits until a replica reaches the primary's current offset.
 pub(crate) fn catch_up(primary: &mut Client, replica: &mut Client) {
     let offset = |client: &mut Client| -> i64 {
@@ -105,7 +91,7 @@ pub(crate) fn catch_up(primary: &mut Client, replica: &mut Client) {
     };
     wait_until("the replica has caught up", || {
         let theirs = offset(primary);
-        is_linked(replica) && offset(replica) >= theirs
+        replica.is_linked() && offset(replica) >= theirs
     });
 }
 
@@ -119,10 +105,6 @@ pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
             ours == primary.cmd(&["DEBUG", "DIGEST"])
         });
     }
-}
-
-pub(crate) fn stat(client: &mut Client, field: &str) -> i64 {
-    client.info("stats", field).parse().unwrap_or(-1)
 }
 
 pub(crate) fn refusal(reply: &Value) -> String {
@@ -150,7 +132,7 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
     let replica = ochre(replica_options);
     let mut follower = replica.client();
     follower.cmd(&["SET", "mine", "goes"]);
-    follow(&mut follower, &primary);
+    follower.follow(primary.port());
     write(&mut client, seed ^ 1, 1000);
     same(&mut client, &mut [&mut follower]);
     client.cmd(&[
@@ -163,16 +145,16 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
     });
     assert_eq!(follower.shown("GET mine"), "(nil)");
     assert_eq!(follower.shown("FCALL f 0"), "(int) 7");
-    assert_eq!(stat(&mut client, "sync_full"), 1);
+    assert_eq!(client.stat("sync_full"), 1);
     // Disconnect from each side in turn.
     client.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut client, seed ^ 2, 200);
     same(&mut client, &mut [&mut follower]);
     follower.cmd(&["CLIENT", "KILL", "TYPE", "master"]);
     write(&mut client, seed ^ 3, 200);
-    wait_until("a second partial synchronisation", || stat(&mut client, "sync_partial_ok") == 2);
+    wait_until("a second partial synchronisation", || client.stat("sync_partial_ok") == 2);
     same(&mut client, &mut [&mut follower]);
-    assert_eq!(stat(&mut client, "sync_full"), 1, "one full synchronisation only");
+    assert_eq!(client.stat("sync_full"), 1, "one full synchronisation only");
     // The primary knows the replica's offset.
     client.cmd(&["SET", "last", "1"]);
     assert_eq!(client.integer("WAIT 1 10000"), 1);
@@ -229,12 +211,12 @@ fn ochre_relays_the_stream_between_two_redis_servers() {
     let mut b = second.client();
     let mut c = third.client();
     write(&mut a, seed, 500);
-    follow(&mut b, &first);
-    await_link(&mut b);
+    b.follow(first.port());
+    b.await_link();
     // Join mid-stream, with another database selected.
     a.cmd(&["SELECT", "2"]);
     a.cmd(&["INCR", "here"]);
-    follow(&mut c, &second);
+    c.follow(second.port());
     a.cmd(&["INCR", "here"]);
     write(&mut a, seed ^ 1, 500);
     same(&mut a, &mut [&mut b, &mut c]);
@@ -246,12 +228,12 @@ fn ochre_relays_the_stream_between_two_redis_servers() {
     b.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut a, seed ^ 2, 200);
     same(&mut a, &mut [&mut b, &mut c]);
-    follow(&mut c, &first);
+    c.follow(first.port());
     write(&mut a, seed ^ 3, 200);
     same(&mut a, &mut [&mut b, &mut c]);
-    assert_eq!(stat(&mut b, "sync_full"), 1);
-    assert_eq!(stat(&mut b, "sync_partial_ok"), 1);
-    assert_eq!(stat(&mut a, "sync_partial_ok"), 1);
+    assert_eq!(b.stat("sync_full"), 1);
+    assert_eq!(b.stat("sync_partial_ok"), 1);
+    assert_eq!(a.stat("sync_partial_ok"), 1);
 }
 
 #[test]
@@ -268,18 +250,18 @@ fn redis_relays_the_stream_between_two_ochre_servers() {
     let mut c = third.client();
     let mut d = fourth.client();
     write(&mut a, seed, 500);
-    follow(&mut b, &first);
-    follow(&mut c, &second);
-    follow(&mut d, &third);
+    b.follow(first.port());
+    c.follow(second.port());
+    d.follow(third.port());
     write(&mut a, seed ^ 1, 500);
     same(&mut a, &mut [&mut b, &mut c, &mut d]);
     // When the second server's replication ID changes, its replicas need no full synchronization.
-    let before = stat(&mut c, "sync_full");
+    let before = c.stat("sync_full");
     b.cmd(&["REPLICAOF", "NO", "ONE"]);
     write(&mut b, seed ^ 2, 200);
     same(&mut b, &mut [&mut c, &mut d]);
-    assert_eq!(stat(&mut b, "sync_full"), 1);
-    assert_eq!(stat(&mut c, "sync_full"), before);
+    assert_eq!(b.stat("sync_full"), 1);
+    assert_eq!(c.stat("sync_full"), before);
 }
 
 /// A server in a directory that outlives it.
@@ -315,8 +297,8 @@ fn a_restart_needs_no_snapshot() {
     let mut b = replica.client();
     write(&mut a, seed ^ 1, 100);
     same(&mut a, &mut [&mut b]);
-    assert_eq!(stat(&mut a, "sync_full"), 1);
-    assert_eq!(stat(&mut a, "sync_partial_ok"), 1);
+    assert_eq!(a.stat("sync_full"), 1);
+    assert_eq!(a.stat("sync_partial_ok"), 1);
     // The primary restarts.
     a.cmd(&["FLUSHALL"]);
     for n in 0..100 {
@@ -324,14 +306,14 @@ fn a_restart_needs_no_snapshot() {
     }
     same(&mut a, &mut [&mut b]);
     shut_down(primary);
-    wait_until("the link is down", || !is_linked(&mut b));
+    wait_until("the link is down", || !b.is_linked());
     let primary = in_dir(&theirs, &[]);
     let mut a = primary.client();
     a.cmd(&["INCR", "n"]);
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     same(&mut a, &mut [&mut b]);
-    assert_eq!(stat(&mut a, "sync_full"), 0);
-    assert_eq!(stat(&mut a, "sync_partial_ok"), 1);
+    assert_eq!(a.stat("sync_full"), 0);
+    assert_eq!(a.stat("sync_partial_ok"), 1);
 }
 
 #[test]
@@ -344,8 +326,8 @@ fn the_append_only_file_of_a_replica_has_its_data() {
     write(&mut a, seed, 200);
     let mut replica = in_dir(&dir, &["--appendonly", "yes", "--appendfsync", "always"]);
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     a.cmd(&["SELECT", "1"]);
     a.cmd(&["INCR", "n"]);
     // The AOF restarts while the stream has another database selected.
@@ -360,7 +342,7 @@ fn the_append_only_file_of_a_replica_has_its_data() {
     wait_until("the data is what it was", || {
         b.cmd(&["DEBUG", "DIGEST"]) == a.cmd(&["DEBUG", "DIGEST"])
     });
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     write(&mut a, seed ^ 2, 50);
     same(&mut a, &mut [&mut b]);
 }
@@ -371,8 +353,8 @@ fn a_replica_refuses_writes() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     const TEXT: &str = "READONLY You can't write against a read only replica.";
     assert_eq!(refusal(&b.cmd(&["SET", "k", "v"])), TEXT);
     assert!(refusal(&b.cmd(&["EVAL", "return redis.call('set','k','v')", "0"])).starts_with(TEXT));
@@ -397,10 +379,10 @@ fn stale_data_is_served_only_if_configured() {
     let mut a = primary.client();
     let mut b = replica.client();
     a.cmd(&["SET", "k", "v"]);
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     same(&mut a, &mut [&mut b]);
     primary.kill();
-    wait_until("the link is down", || !is_linked(&mut b));
+    wait_until("the link is down", || !b.is_linked());
     assert_eq!(b.shown("GET k"), "\"v\"");
     b.cmd(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
     let text = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
@@ -421,8 +403,8 @@ fn only_the_primary_deletes_expired_keys() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]);
     for name in ["one", "two", "three"] {
         a.cmd(&["SET", name, "v", "PX", "50"]);
@@ -461,11 +443,11 @@ fn wait_counts_replicas() {
     let mut c = second.client();
     assert_eq!(a.integer("WAIT 0 0"), 0);
     a.cmd(&["CONFIG", "SET", "compat", "redis-7.0"]);
-    follow(&mut b, &primary);
-    follow(&mut c, &primary);
+    b.follow(primary.port());
+    c.follow(primary.port());
     a.cmd(&["SET", "k", "v"]);
-    await_link(&mut b);
-    await_link(&mut c);
+    b.await_link();
+    c.await_link();
     a.cmd(&["SET", "k", "w"]);
     assert_eq!(a.integer("WAIT 2 20000"), 2);
     // Waiting for more replicas than exist times out.
@@ -488,8 +470,8 @@ fn wait_counts_replicas() {
     // WAITAOF needs an Ochre replica, because Redis 7.0 does not report its synced offset.
     let third = ochre(&["--appendonly", "yes", "--appendfsync", "always"]);
     let mut d = third.client();
-    follow(&mut d, &primary);
-    await_link(&mut d);
+    d.follow(primary.port());
+    d.await_link();
     wait_until("its file is on", || crate::support::has_complete_aof(&mut d));
     a.cmd(&["INCR", "n"]);
     assert_eq!(a.shown("WAITAOF 1 1 20000"), "[(int) 1, (int) 1]");
@@ -507,10 +489,10 @@ fn info_and_role_match_redis() {
     let theirs = debug(&Program::Redis7, &[]);
     let mut b = ours.client();
     let mut c = theirs.client();
-    follow(&mut b, &old);
-    follow(&mut c, &primary);
-    await_link(&mut b);
-    await_link(&mut c);
+    b.follow(old.port());
+    c.follow(primary.port());
+    b.await_link();
+    c.await_link();
     let names = |client: &mut Client| {
         let Value::Bulk(text) = client.cmd(&["INFO", "replication"]) else { panic!("a text") };
         let text = String::from_utf8(text).unwrap();
@@ -557,9 +539,9 @@ fn a_replica_authenticates_to_its_primary() {
         // A replica with a wrong password keeps retrying.
         b.cmd(&["CONFIG", "SET", "masterauth", "wrong"]);
         a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
-        wait_until("the link is down", || !is_linked(&mut b));
+        wait_until("the link is down", || !b.is_linked());
         b.cmd(&["CONFIG", "SET", "masterauth", "secret"]);
-        await_link(&mut b);
+        b.await_link();
     }
 }
 
@@ -571,8 +553,8 @@ fn messages_reach_subscribers_of_replicas() {
         let mut a = primary.client();
         let mut b = replica.client();
         let mut listener = replica.client();
-        follow(&mut b, &primary);
-        await_link(&mut b);
+        b.follow(primary.port());
+        b.await_link();
         listener.cmd(&["SUBSCRIBE", "news"]);
         a.cmd(&["PUBLISH", "news", "hello"]);
         let message = listener.reply();
@@ -618,8 +600,8 @@ fn the_aof_shows_as_enabled_as_soon_as_a_full_synchronization_ends() {
 
     // The periodic work would start the AOF again.
     assert_eq!(client.shown("DEBUG PAUSE-CRON 1"), "OK");
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     assert_eq!(client.info("persistence", "aof_enabled"), "1");
     assert_eq!(client.info("persistence", "aof_rewrite_scheduled"), "1");
 

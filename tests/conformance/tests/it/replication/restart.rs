@@ -6,7 +6,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, free_port};
 
-use super::replica::{await_link, follow, ochre, same, stat};
+use super::replica::{ochre, same};
 use crate::cluster::nodes::Cluster;
 use crate::sentinel::settled;
 use crate::sentinel::watch::{Kind, Watcher, eventually};
@@ -38,8 +38,8 @@ impl Primary {
 
     fn replica(&self, more: &[&str]) -> Server {
         let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, more].concat());
-        follow(&mut replica.client(), &self.server);
-        await_link(&mut replica.client());
+        replica.client().follow(self.server.port());
+        replica.client().await_link();
         replica
     }
 
@@ -148,9 +148,9 @@ fn no_replica_resyncs_partially_from_a_promoted_replica_that_has_diverged() {
     eventually("it has diverged", || diverged.log().contains("'set' of the replication stream"));
     assert_eq!(diverged.client().shown("REPLICAOF NO ONE"), "OK");
     assert_eq!(diverged.client().integer("DBSIZE"), 0);
-    follow(&mut sound.client(), &diverged);
-    await_link(&mut sound.client());
-    assert_eq!(stat(&mut diverged.client(), "sync_full"), 1);
+    sound.client().follow(diverged.port());
+    sound.client().await_link();
+    assert_eq!(diverged.client().stat("sync_full"), 1);
     assert!(sound.dir().join("dump.rdb.before-resync").exists());
 }
 
@@ -250,7 +250,7 @@ fn a_former_primary_sets_its_data_aside_only_if_it_has_writes_of_its_own() {
         assert_eq!(successor.client().shown("REPLICAOF NO ONE"), "OK");
         let mut client = primary.server.client();
         client.line(command);
-        follow(&mut client, &successor);
+        client.follow(successor.port());
         await_keys(&primary.server, 1);
         assert_eq!(primary.dir.join("dump.rdb.before-resync").exists(), has_copy);
         for question in ["INFO replication", "RECORDER EVENTS 100", "RECORDER FINDINGS"] {
@@ -278,10 +278,10 @@ fn primary_and_replica_resync_partially_after_a_restart_from_the_aof() {
     writer.line("INCR n");
     primary.restart();
     replica.restart();
-    await_link(&mut replica.server.client());
+    replica.server.client().await_link();
     let mut client = primary.server.client();
     same(&mut client, &mut [&mut replica.server.client()]);
-    assert_eq!((stat(&mut client, "sync_full"), stat(&mut client, "sync_partial_ok")), (0, 1));
+    assert_eq!((client.stat("sync_full"), client.stat("sync_partial_ok")), (0, 1));
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
     let port = primary.server.port().to_string();
     let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
     let mut replica = dir.server(&options);
-    await_link(&mut replica.client());
+    replica.client().await_link();
     primary.write("precious", 1);
     assert_eq!(replica.client().shown("SAVE"), "OK");
     replica.kill();
@@ -448,7 +448,7 @@ fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     same(&mut a, &mut [&mut b]);
     for command in ["DEBUG SET-ACTIVE-EXPIRE 0", "SET lasting v", "SELECT 3", "SET brief v PX 1"] {
         assert_eq!(a.shown(command), "OK");
@@ -460,7 +460,7 @@ fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     assert_eq!(a.info("persistence", "rdb_last_load_keys_expired"), "1");
     eventually("the replica has deleted the key", || !b.shown("INFO keyspace").contains("db3"));
     same(&mut a, &mut [&mut b]);
-    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok")), (0, 1));
+    assert_eq!((a.stat("sync_full"), a.stat("sync_partial_ok")), (0, 1));
 }
 
 /// A reload in the middle of a full synchronization would delete the keys that have arrived.
@@ -475,13 +475,13 @@ fn a_replica_that_is_loading_refuses_to_reload() {
     let options = ["--enable-debug-command", "yes", "--key-load-delay", "2000"];
     let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, &options].concat());
     let mut client = replica.client();
-    follow(&mut client, &primary.server);
+    client.follow(primary.server.port());
     wait_until("it is loading", || client.info("persistence", "loading") == "1");
     for command in ["DEBUG RELOAD NOSAVE", "DEBUG LOADAOF"] {
         let reply = client.shown(command);
         assert!(reply.contains("LOADING"), "{command}: {reply}");
     }
-    await_link(&mut client);
+    client.await_link();
     assert_eq!(client.integer("DBSIZE"), 2000);
 }
 
@@ -496,7 +496,7 @@ fn a_replica_finishes_its_load_and_protects_that_data_when_the_primary_dies() {
     }
     let options = ["--repl-diskless-load", "disabled", "--key-load-delay", "20000"];
     let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, &options].concat());
-    follow(&mut replica.client(), &primary.server);
+    replica.client().follow(primary.server.port());
     wait_until("it is loading", || replica.log().contains("Loading DB in memory"));
     primary.restart();
     sleep(Duration::from_secs(15));

@@ -7,9 +7,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value, tier};
 
-use crate::replication::replica::{
-    WRITES, await_link, catch_up, debug, follow, ochre, refusal, same, stat, write,
-};
+use crate::replication::replica::{WRITES, catch_up, debug, ochre, refusal, same, write};
 use crate::support::{await_blocked, debug_server, reply_text, text_of};
 use crate::{PrintSeed, seed};
 
@@ -29,7 +27,7 @@ fn promotion_needs_no_snapshot() {
     let mut d = redis.client();
     write(&mut a, seed, 300);
     for replica in [&mut b, &mut c, &mut d] {
-        follow(replica, &old);
+        replica.follow(old.port());
     }
     write(&mut a, seed ^ 1, 300);
     same(&mut a, &mut [&mut b, &mut c, &mut d]);
@@ -50,12 +48,12 @@ fn promotion_needs_no_snapshot() {
     assert_eq!(b.info("replication", "role"), "master");
     assert_eq!(b.info("replication", "master_replid2"), before);
     for other in [&mut a, &mut c, &mut d] {
-        follow(other, &heir);
+        other.follow(heir.port());
     }
     write(&mut b, seed ^ 2, 300);
     same(&mut b, &mut [&mut a, &mut c, &mut d]);
-    assert_eq!(stat(&mut b, "sync_full"), 0);
-    assert_eq!(stat(&mut b, "sync_partial_ok"), 3);
+    assert_eq!(b.stat("sync_full"), 0);
+    assert_eq!(b.stat("sync_partial_ok"), 3);
     assert!(refusal(&a.cmd(&["SET", "k", "v"])).starts_with("READONLY"));
 }
 
@@ -78,7 +76,7 @@ fn failover_swaps_primary_and_replica() {
         assert_eq!(refusal(&a.cmd(&["FAILOVER"])), "ERR FAILOVER requires connected replicas.");
         assert_eq!(refusal(&a.cmd(&["FAILOVER", "ABORT"])), "ERR No failover in progress.");
         write(&mut a, 7, 100);
-        follow(&mut b, &primary);
+        b.follow(primary.port());
         same(&mut a, &mut [&mut b]);
         wait_until("the replica is online", || {
             a.info("replication", "slave0").contains("state=online")
@@ -97,8 +95,8 @@ fn failover_swaps_primary_and_replica() {
             a.info("replication", "master_failover_state") == "no-failover"
         });
         same(&mut b, &mut [&mut a]);
-        assert_eq!((b.shown("GET n").as_str(), stat(&mut b, "sync_full")), ("\"2\"", 0));
-        assert_eq!(stat(&mut b, "sync_partial_ok"), 1);
+        assert_eq!((b.shown("GET n").as_str(), b.stat("sync_full")), ("\"2\"", 0));
+        assert_eq!(b.stat("sync_partial_ok"), 1);
     }
 }
 
@@ -110,7 +108,7 @@ fn a_failover_can_be_aborted() {
     let replica = ochre(&options);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     a.cmd(&["SET", "k", "v"]);
     same(&mut a, &mut [&mut b]);
     // Its link's thread cannot apply anything while a script holds the key.
@@ -147,7 +145,7 @@ fn a_blocked_client_waits_through_a_failover_that_the_target_refuses() {
     let mut a = primary.client();
     let mut b = replica.client();
     let mut blocked = primary.client();
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     same(&mut a, &mut [&mut b]);
     let user = text_of(&b.line("ACL WHOAMI"));
     assert_eq!(b.shown(&format!("ACL SETUSER {user} -psync")), "OK");
@@ -182,15 +180,15 @@ fn a_diverged_history_needs_a_full_synchronization() {
     let heir = ochre(&[]);
     let mut a = old.client();
     let mut b = heir.client();
-    follow(&mut b, &old);
+    b.follow(old.port());
     write(&mut a, 1, 50);
     same(&mut a, &mut [&mut b]);
     b.cmd(&["REPLICAOF", "NO", "ONE"]);
     write(&mut a, 2, 50);
     b.cmd(&["SET", "only", "here"]);
-    follow(&mut a, &heir);
+    a.follow(heir.port());
     same(&mut b, &mut [&mut a]);
-    assert_eq!(stat(&mut b, "sync_full"), 1);
+    assert_eq!(b.stat("sync_full"), 1);
     assert_eq!(a.shown("GET only"), "\"here\"");
 }
 
@@ -202,9 +200,9 @@ fn a_change_of_role_unblocks_waiting_clients() {
     let mut waiting = replica.client();
     waiting.send(&["BLPOP", "list", "0"]);
     wait_until("it waits", || b.info("clients", "blocked_clients") == "1");
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     assert!(refusal(&waiting.reply()).starts_with("UNBLOCKED force unblock"));
-    await_link(&mut b);
+    b.await_link();
     assert_eq!(b.info("clients", "blocked_clients"), "0");
 }
 
@@ -235,8 +233,8 @@ fn roles_change_under_load() {
     let _print = PrintSeed(seed);
     let servers = [ochre(&[]), ochre(&[])];
     let mut control: Vec<Client> = servers.iter().map(Server::client).collect();
-    follow(&mut control[1], &servers[0]);
-    await_link(&mut control[1]);
+    control[1].follow(servers[0].port());
+    control[1].await_link();
     std::thread::scope(|scope| {
         // The writers stop when this is dropped, also by a panic.
         let running = std::sync::Arc::new(());
@@ -255,8 +253,8 @@ fn roles_change_under_load() {
             let (new, old) = if round % 2 == 0 { (1, 0) } else { (0, 1) };
             sleep(Duration::from_millis(100));
             control[new].cmd(&["REPLICAOF", "NO", "ONE"]);
-            follow(&mut control[old], &servers[new]);
-            await_link(&mut control[old]);
+            control[old].follow(servers[new].port());
+            control[old].await_link();
         }
     });
     let [a, b] = &mut control[..] else { panic!("two") };
@@ -332,13 +330,13 @@ fn a_primary_that_is_demoted_while_keys_expire_goes_idle() {
     let fill = "for n = 1, 200000 do redis.call('SET', n, 'v', 'PX', 1) end";
     assert_eq!(client.cmd(&["EVAL", fill, "0"]).error(), None);
     client.line("DEBUG SET-ACTIVE-EXPIRE 1");
-    wait_until("keys expire", || stat(&mut client, "expired_keys") > 0);
+    wait_until("keys expire", || client.stat("expired_keys") > 0);
     client.line("REPLICAOF 127.0.0.1 1");
     assert!(client.integer("DBSIZE") > 0, "all keys have expired before the demotion");
     // An idle loop makes ten iterations a second.
     let began = Instant::now();
-    let before = stat(&mut client, "eventloop_cycles");
+    let before = client.stat("eventloop_cycles");
     sleep(Duration::from_secs(1));
-    let cycles = stat(&mut client, "eventloop_cycles") - before;
+    let cycles = client.stat("eventloop_cycles") - before;
     assert!((cycles as f64) < 300.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
 }

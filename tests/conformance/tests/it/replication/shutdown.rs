@@ -9,14 +9,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::time::Instant;
 use ochre_testkit::{Client, Server, Value};
 
-use crate::replication::replica::{await_link, follow, ochre};
-
-/// Returns an INFO field, if present.
-fn field(client: &mut Client, section: &str, name: &str) -> Option<String> {
-    let Value::Bulk(text) = client.cmd(&["INFO", section]) else { panic!("a text") };
-    let text = String::from_utf8(text).unwrap();
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':').map(str::to_owned))
-}
+use crate::replication::replica::ochre;
 
 fn primary(timeout: &str) -> Server {
     ochre(&["--shutdown-timeout", timeout, "--repl-ping-replica-period", "3600"])
@@ -30,19 +23,16 @@ fn lagging(primary: &Server) -> Client {
     link.cmd(&["REPLCONF", "capa", "psync2"]);
     link.send(&["PSYNC", "?", "-1"]);
     wait_until("it is a replica", || {
-        field(&mut client, "replication", "slave0")
+        client
+            .find_info("replication", "slave0")
             .is_some_and(|replica| replica.contains("state=online"))
     });
     client.cmd(&["SET", "k", "w"]);
     link
 }
 
-fn offset(client: &mut Client) -> String {
-    client.info("replication", "master_repl_offset")
-}
-
 fn is_waiting(client: &mut Client) -> bool {
-    field(client, "server", "shutdown_in_milliseconds").is_some()
+    client.find_info("server", "shutdown_in_milliseconds").is_some()
 }
 
 fn begin(primary: &Server) -> (Client, Client) {
@@ -67,8 +57,8 @@ fn shutdown_pauses_writes_until_replicas_have_caught_up() {
     writer.send(&["SET", "k", "late"]);
     assert!(matches!(writer.reply_within(Duration::from_millis(300)), Ok(None)));
     assert_eq!(client.shown("GET k"), "\"w\"");
-    let end = offset(&mut client);
-    link.send(&["REPLCONF", "ACK", &end]);
+    let end = client.repl_offset();
+    link.send(&["REPLCONF", "ACK", &end.to_string()]);
     assert_eq!(primary.await_exit(), Some(0));
     let log = primary.log();
     assert!(log.contains("Waiting for replicas before shutting down."), "{log}");
@@ -168,8 +158,8 @@ fn a_real_replica_has_every_acknowledged_write() {
     let mut primary = primary("60");
     let replica = ochre(&[]);
     let mut theirs = replica.client();
-    follow(&mut theirs, &primary);
-    await_link(&mut theirs);
+    theirs.follow(primary.port());
+    theirs.await_link();
     let mut client = primary.client();
     for n in 0..5000 {
         client.send(&["SET", &format!("k{n}"), "v"]);

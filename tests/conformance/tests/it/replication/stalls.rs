@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Value};
 
-use crate::replication::replica::{await_link, follow, ochre, refusal, same, stat};
+use crate::replication::replica::{ochre, refusal, same};
 
 fn offset(client: &mut Client, field: &str) -> i64 {
     client.info("replication", field).parse().unwrap_or(-1)
@@ -18,8 +18,8 @@ fn a_paused_replica_receives_writes_and_applies_them_later() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     a.line("SET before 1");
     same(&mut a, &mut [&mut b]);
     b.line("CLIENT PAUSE 100000 WRITE");
@@ -36,7 +36,7 @@ fn a_paused_replica_receives_writes_and_applies_them_later() {
     b.line("CLIENT UNPAUSE");
     same(&mut a, &mut [&mut b]);
     assert_eq!(b.line("GET meanwhile"), Value::Bulk(b"1".to_vec()));
-    assert_eq!(stat(&mut a, "sync_full"), 1);
+    assert_eq!(a.stat("sync_full"), 1);
 }
 
 /// A stalled replica reconnects only after it resumes, and must then catch up.
@@ -47,8 +47,8 @@ fn a_stalled_replica_does_not_connect_to_its_primary() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     let value = "v".repeat(1000);
     b.line("MULTI");
     b.line(&format!("CLIENT KILL 127.0.0.1:{}", primary.port()));
@@ -61,9 +61,9 @@ fn a_stalled_replica_does_not_connect_to_its_primary() {
     assert_eq!(a.info("replication", "connected_slaves"), "0");
     b.reply();
     same(&mut a, &mut [&mut b]);
-    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_err")), (2, 1));
+    assert_eq!((a.stat("sync_full"), a.stat("sync_partial_err")), (2, 1));
     a.line("CONFIG RESETSTAT");
-    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_err")), (0, 0));
+    assert_eq!((a.stat("sync_full"), a.stat("sync_partial_err")), (0, 0));
 }
 
 /// Lag within the backlog size does not disconnect a replica. Data retained for a replica is freed
@@ -76,8 +76,8 @@ fn the_backlog_keeps_the_bytes_that_replicas_need() {
     let mut a = primary.client();
     let mut b = replica.client();
     a.line("CONFIG SET client-output-buffer-limit 'replica 512k 0 0'");
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     let value = "v".repeat(4 << 20);
     b.line("CLIENT PAUSE 100000 WRITE");
     for _ in 0..4 {
@@ -85,7 +85,7 @@ fn the_backlog_keeps_the_bytes_that_replicas_need() {
     }
     b.line("CLIENT UNPAUSE");
     same(&mut a, &mut [&mut b]);
-    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok")), (1, 0));
+    assert_eq!((a.stat("sync_full"), a.stat("sync_partial_ok")), (1, 0));
     a.line("CONFIG SET repl-backlog-size 16384");
     for _ in 0..40 {
         a.cmd(&["SET", "k", &value[..1024]]);
@@ -105,8 +105,8 @@ fn a_writable_replica_expires_its_own_keys() {
     let mut a = primary.client();
     let mut b = replica.client();
     a.line("DEBUG SET-ACTIVE-EXPIRE 0");
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     for n in 0..5 {
         b.line(&format!("SET own{n} 1 PX 50"));
     }
@@ -127,14 +127,14 @@ fn a_writable_replica_leaves_the_keys_of_a_new_primary_to_it() {
     let primaries = [ochre(&[]), ochre(&[])];
     let replica = ochre(&["--replica-read-only", "no"]);
     let mut client = replica.client();
-    follow(&mut client, &primaries[0]);
-    await_link(&mut client);
+    client.follow(primaries[0].port());
+    client.await_link();
     client.line("SET shared own EX 3600");
 
     let mut second = primaries[1].client();
     second.line("DEBUG SET-ACTIVE-EXPIRE 0");
     second.line("SET shared theirs EX 20");
-    follow(&mut client, &primaries[1]);
+    client.follow(primaries[1].port());
     wait_until("it has the key", || client.shown("GET shared").contains("theirs"));
 
     ochre_testkit::time::sleep(std::time::Duration::from_secs(25));
@@ -146,8 +146,8 @@ fn expire_own_keys(count: usize) {
     let primary = ochre(&[]);
     let replica = ochre(&["--replica-read-only", "no", "--busy-reply-threshold", "0"]);
     let mut client = replica.client();
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
 
     let fill = "for n = 1, ARGV[2] do redis.call('SET', ARGV[1] .. n, 1, 'PX', ARGV[3]) end";
     client.line("DEBUG SET-ACTIVE-EXPIRE 0");
@@ -192,8 +192,8 @@ fn replicas_are_counted_separately_from_clients() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
-    await_link(&mut b);
+    b.follow(primary.port());
+    b.await_link();
     wait_until("one client is left", || a.info("clients", "connected_clients") == "1");
     assert_eq!(a.info("replication", "connected_slaves"), "1");
 }

@@ -12,10 +12,10 @@ use std::thread;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::{wait_for, wait_until};
-use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, free_port};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
 use crate::clients::tls::setup::{Setup, TlsClient, TlsServer, move_tls_port};
-use crate::replication::replica::{await_link, is_linked, same, stat, write};
+use crate::replication::replica::{same, write};
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 use crate::{PrintSeed, seed};
 
@@ -52,38 +52,26 @@ fn ours(setup: &Setup, options: &[&str]) -> TlsServer {
     linked(setup, &Program::Ochre, options)
 }
 
-fn ok(client: &mut Client, command: &str) {
-    let reply = client.shown(command);
-    assert_eq!(reply, "OK", "{command}");
-}
-
-fn follow(replica: &mut Client, port: u16) {
-    let reply = replica.cmd(&["REPLICAOF", "127.0.0.1", &port.to_string()]);
-    assert!(matches!(reply, Value::Status(_)), "{reply:?}");
-}
-
 /// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(primary: &TlsServer, replica: &TlsServer) {
     let mut a = primary.plain.client();
     let mut b = replica.plain.client();
     write(&mut a, 1, 500);
     a.cmd(&["SET", "big", &"x".repeat(3_000_000)]);
-    follow(&mut b, primary.port);
+    b.follow(primary.port);
     write(&mut a, 2, 300);
-    await_link(&mut b);
+    b.await_link();
     same(&mut a, &mut [&mut b]);
     // The replica announces its TLS port to the primary.
     let line = a.info("replication", "slave0");
     assert!(line.contains(&format!("port={},", replica.port)), "{line}");
-    let full = stat(&mut a, "sync_full");
-    let partial = stat(&mut a, "sync_partial_ok");
+    let full = a.stat("sync_full");
+    let partial = a.stat("sync_partial_ok");
     a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut a, 3, 300);
-    wait_until("the link was made anew", || {
-        stat(&mut a, "sync_partial_ok") > partial && is_linked(&mut b)
-    });
+    wait_until("the link was made anew", || a.stat("sync_partial_ok") > partial && b.is_linked());
     same(&mut a, &mut [&mut b]);
-    assert_eq!(stat(&mut a, "sync_full"), full);
+    assert_eq!(a.stat("sync_full"), full);
 }
 
 /// Ochre replicates from Ochre with both TLS versions, using file-based and diskless transfers.
@@ -183,13 +171,13 @@ fn a_link_that_is_cut_anywhere_recovers() {
     limits.extend((0..6).map(|_| 5_000 + rng.below(20_000)));
     let wanted = limits.len();
     let (port, cuts) = cutting_relay(primary.port, limits);
-    follow(&mut b, port);
+    b.follow(port);
     wait_until("the link has been cut often", || {
         write(&mut a, rng.next_u64(), 100);
         cuts.load(Ordering::Relaxed) >= wanted
     });
-    await_link(&mut b);
-    assert!(stat(&mut a, "sync_partial_ok") >= 1);
+    b.await_link();
+    assert!(a.stat("sync_partial_ok") >= 1);
     write(&mut a, rng.next_u64(), 300);
     same(&mut a, &mut [&mut b]);
 }
@@ -201,14 +189,14 @@ fn a_failover_uses_the_tls_port() {
     let servers: Vec<TlsServer> = (0..3).map(|_| ours(&setup, &[])).collect();
     let mut clients: Vec<Client> = servers.iter().map(|one| one.plain.client()).collect();
     write(&mut clients[0], 1, 200);
-    follow(&mut clients[1], servers[0].port);
-    await_link(&mut clients[1]);
-    follow(&mut clients[2], servers[1].port);
-    await_link(&mut clients[2]);
-    ok(&mut clients[0], &format!("FAILOVER TO 127.0.0.1 {}", servers[1].port));
+    clients[1].follow(servers[0].port);
+    clients[1].await_link();
+    clients[2].follow(servers[1].port);
+    clients[2].await_link();
+    clients[0].ok(&format!("FAILOVER TO 127.0.0.1 {}", servers[1].port));
     wait_until("the old primary follows", || {
         let [old, new, _] = &mut clients[..] else { return false };
-        let is_over = new.info("replication", "role") == "master" && is_linked(old);
+        let is_over = new.info("replication", "role") == "master" && old.is_linked();
         is_over && old.info("replication", "master_port") == servers[1].port.to_string()
     });
     write(&mut clients[1], 2, 200);
@@ -230,14 +218,14 @@ fn an_untrusted_peer_is_refused_and_logged() {
     write(&mut a, 1, 100);
     let believed = setup.dir().join("believed.crt");
     fs::copy(strange.dir().join("ca.crt"), &believed).unwrap();
-    ok(&mut b, &setup.set("tls-ca-cert-file", "believed.crt"));
-    follow(&mut b, primary.port);
+    b.ok(&setup.set("tls-ca-cert-file", "believed.crt"));
+    b.follow(primary.port);
     let line = "MASTER sync: Error condition on socket for SYNC: TLS: invalid peer certificate: UnknownIssuer";
     wait_until("it has tried twice", || replica.plain.log().matches(line).count() >= 2);
-    assert!(!is_linked(&mut b));
+    assert!(!b.is_linked());
     assert_eq!(b.info("replication", "master_link_status"), "down");
     fs::write(&believed, fs::read(setup.dir().join("ca.crt")).unwrap()).unwrap();
-    await_link(&mut b);
+    b.await_link();
     same(&mut a, &mut [&mut b]);
     assert!(replica.plain.log().contains("TLS files changed: configuration reloaded."));
 }
@@ -248,10 +236,10 @@ fn a_link_verifies_the_host_on_request() {
     let primary = ours(&setup, &[]);
     let replica = ours(&setup, &["--tls-verify-host", "yes"]);
     let mut client = replica.plain.client();
-    follow(&mut client, primary.port);
+    client.follow(primary.port);
     wait_until("it refuses", || replica.plain.log().contains("not valid for name"));
-    ok(&mut client, &format!("REPLICAOF localhost {}", primary.port));
-    await_link(&mut client);
+    client.ok(&format!("REPLICAOF localhost {}", primary.port));
+    client.await_link();
 }
 
 /// A replica presents its client certificate if configured, and otherwise its server certificate.
@@ -265,43 +253,37 @@ fn a_replica_presents_its_client_certificate_if_it_has_one() {
     let replica = Server::ochre(&options);
     let mut a = primary.plain.client();
     let mut b = replica.client();
-    follow(&mut b, primary.port);
+    b.follow(primary.port);
     wait_until("it has been refused", || replica.log().contains("CertificateRequired"));
     wait_until("the primary says why", || {
         primary.plain.log().contains("peer sent no certificates")
     });
     setup.write(&setup.issue("link"));
     let path = |file: &str| setup.dir().join(file).display().to_string();
-    ok(
-        &mut b,
-        &format!(
-            "CONFIG SET tls-client-cert-file {} tls-client-key-file {}",
-            path("link.crt"),
-            path("link.key")
-        ),
-    );
-    await_link(&mut b);
+    b.ok(&format!(
+        "CONFIG SET tls-client-cert-file {} tls-client-key-file {}",
+        path("link.crt"),
+        path("link.key")
+    ));
+    b.await_link();
     write(&mut a, 1, 100);
     same(&mut a, &mut [&mut b]);
     // An untrusted certificate is refused, unless the server does not request one.
     let strange = Setup::new("shown-strange");
     strange.write(&strange.issue("stranger"));
     let theirs = |file: &str| strange.dir().join(file).display().to_string();
-    ok(
-        &mut b,
-        &format!(
-            "CONFIG SET tls-client-cert-file {} tls-client-key-file {}",
-            theirs("stranger.crt"),
-            theirs("stranger.key")
-        ),
-    );
+    b.ok(&format!(
+        "CONFIG SET tls-client-cert-file {} tls-client-key-file {}",
+        theirs("stranger.crt"),
+        theirs("stranger.key")
+    ));
     let refusals = || replica.log().matches("MASTER sync: received fatal alert").count();
     let before = refusals();
     a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     wait_until("it has been refused", || refusals() > before);
-    assert!(!is_linked(&mut b));
-    ok(&mut a, "CONFIG SET tls-auth-clients no");
-    await_link(&mut b);
+    assert!(!b.is_linked());
+    a.ok("CONFIG SET tls-auth-clients no");
+    b.await_link();
 }
 
 /// Tests plaintext and silent primaries, and changing `tls-replication` at run time.
@@ -311,19 +293,19 @@ fn a_tls_link_to_a_plaintext_or_silent_primary_fails() {
     let primary = ours(&setup, &[]);
     let replica = ours(&setup, &["--repl-timeout", "1"]);
     let mut b = replica.plain.client();
-    follow(&mut b, primary.plain.port());
+    b.follow(primary.plain.port());
     let said = |line: &str| wait_until(line, || replica.plain.log().contains(line));
     said("MASTER sync: Error condition on socket for SYNC: TLS: ");
     let mute = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    follow(&mut b, mute.local_addr().unwrap().port());
+    b.follow(mute.local_addr().unwrap().port());
     said("Error condition on socket for SYNC: TLS: handshake timed out");
     // A stalled handshake does not prevent switching to another primary.
-    ok(&mut b, "CONFIG SET repl-timeout 3600");
-    follow(&mut b, primary.plain.port());
-    follow(&mut b, mute.local_addr().unwrap().port());
-    ok(&mut b, "CONFIG SET tls-replication no repl-timeout 60");
-    follow(&mut b, primary.plain.port());
-    await_link(&mut b);
+    b.ok("CONFIG SET repl-timeout 3600");
+    b.follow(primary.plain.port());
+    b.follow(mute.local_addr().unwrap().port());
+    b.ok("CONFIG SET tls-replication no repl-timeout 60");
+    b.follow(primary.plain.port());
+    b.await_link();
     // Without a CA no peer can be verified.
     let reply = b.shown("CONFIG SET tls-replication yes tls-ca-cert-file '' tls-auth-clients no");
     assert!(reply.contains("Unable to update TLS configuration. Check server logs."), "{reply}");
@@ -362,7 +344,7 @@ fn migrate_uses_tls_if_tls_cluster_is_on() {
     }
     let target = ours(&setup, &NO_PASSWORD);
     assert_eq!(migrate(&mut from, target.port), "OK");
-    ok(&mut from, "CONFIG SET tls-cluster no");
+    from.ok("CONFIG SET tls-cluster no");
     fill(&mut from);
     let reply = migrate(&mut from, target.port);
     assert!(reply.contains("IOERR error or timeout"), "{reply}");
@@ -392,7 +374,7 @@ fn fail_over(kinds: [Kind; 3]) {
     let options = [&NO_PASSWORD[..], &["--io-threads", "1"]].concat();
     let mut servers: Vec<TlsServer> = (0..3).map(|_| ours(&setup, &options)).collect();
     for replica in &servers[1..] {
-        follow(&mut replica.plain.client(), servers[0].port);
+        replica.plain.client().follow(servers[0].port);
     }
     eventually("the replicas follow", || {
         servers[1..].iter().all(|one| replication(one, "master_link_status") == "up")

@@ -5,7 +5,7 @@ use ochre_testkit::time::sleep;
 use ochre_testkit::{Server, Value};
 
 use super::redis_pair;
-use crate::replication::replica::{follow, ochre, same};
+use crate::replication::replica::{ochre, same};
 use crate::support::{debug_server, reply_text};
 
 fn load(code: &str) -> String {
@@ -183,7 +183,7 @@ fn wait_covers_a_change_of_the_libraries() {
     let replica = ochre(&[]);
     let mut a = primary.client();
     let mut b = replica.client();
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     a.line("SET k v");
     same(&mut a, &mut [&mut b]);
     assert_eq!(a.integer("WAIT 1 20000"), 1);

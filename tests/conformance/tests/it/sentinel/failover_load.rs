@@ -17,7 +17,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::{Instant, sleep};
 use ochre_testkit::{Client, Program, Server, Value, login_options};
 
-use crate::replication::replica::{await_link, follow, ochre, same};
+use crate::replication::replica::{ochre, same};
 use crate::sentinel::settled;
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 
@@ -40,10 +40,10 @@ fn rounds() -> usize {
 fn set_up(options: &[&str]) -> (Vec<Server>, Vec<Watcher>) {
     let servers: Vec<Server> = (0..3).map(|_| ochre(options)).collect();
     for replica in &servers[1..] {
-        follow(&mut replica.client(), &servers[0]);
+        replica.client().follow(servers[0].port());
     }
     for replica in &servers[1..] {
-        await_link(&mut replica.client());
+        replica.client().await_link();
     }
     let line = format!("sentinel down-after-milliseconds m {}", DOWN_AFTER.as_millis());
     let watchers: Vec<Watcher> =
@@ -382,8 +382,8 @@ fn has_closed_connections(server: &Server) -> bool {
 #[test]
 fn a_hand_over_loses_no_write() {
     let servers = [ochre(&["--io-threads", "2"]), ochre(&["--io-threads", "2"])];
-    follow(&mut servers[1].client(), &servers[0]);
-    await_link(&mut servers[1].client());
+    servers[1].client().follow(servers[0].port());
+    servers[1].client().await_link();
     let [first, second] = &servers;
     for _ in 0..rounds() {
         for (old, new) in [(first, second), (second, first)] {

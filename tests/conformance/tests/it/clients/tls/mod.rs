@@ -18,10 +18,6 @@ use ochre_testkit::{NO_PASSWORD, Program, Value, free_port, push_command};
 use self::setup::{Setup, TlsClient};
 use crate::{PrintSeed, seed};
 
-fn info(server: &ochre_testkit::Server, section: &str, field: &str) -> String {
-    server.client().info(section, field)
-}
-
 fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
@@ -290,7 +286,7 @@ fn config_set_opens_and_closes_the_tls_port() {
     let mut server = setup.server(&[]);
     let own = setup.issue("client");
     let mut client = setup.client(&server, Some(&own));
-    let described = info(&server.plain, "server", "listener1");
+    let described = server.plain.client().info("server", "listener1");
     assert_eq!(described, format!("name=tls,bind=127.0.0.1,port={}", server.port));
     let old = server.port;
     server.port = setup::move_tls_port(&server.plain);
@@ -517,7 +513,7 @@ fn a_redis_replica_replicates_over_tls() {
     let replica = ochre_testkit::Server::start(&Program::Redis7, &with_tls.concat());
     let mut theirs = replica.client();
     theirs.cmd(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]);
-    crate::replication::replica::await_link(&mut theirs);
+    theirs.await_link();
     crate::replication::replica::write(&mut client, 2, 300);
     crate::replication::replica::same(&mut client, &mut [&mut theirs]);
     assert!(primary.plain.log().contains("target: replicas sockets"));

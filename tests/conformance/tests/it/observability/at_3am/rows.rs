@@ -7,7 +7,6 @@ use super::Row;
 use crate::cluster::nodes::{Cluster, text};
 use crate::replication::false_primary;
 use crate::replication::relay::{HOLD, Relay};
-use crate::replication::replica::{await_link, follow};
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 use crate::sentinel::{settled, three_with};
 
@@ -78,8 +77,8 @@ fn ok(server: &Server, command: &str) {
 
 fn replica_of(primary: &Server) -> Server {
     let replica = server(&[]);
-    follow(&mut replica.client(), primary);
-    await_link(&mut replica.client());
+    replica.client().follow(primary.port());
+    replica.client().await_link();
     replica
 }
 
@@ -220,7 +219,7 @@ fn loading(row: &Row) {
     let replica =
         server(&["--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"]);
     let mut witness = row.watch(replica.client());
-    follow(&mut replica.client(), &primary);
+    replica.client().follow(primary.port());
     eventually("commands are refused", || replica.client().shown("GET k").contains("LOADING"));
     witness.finds("LOADING");
 }
@@ -272,7 +271,7 @@ fn stalled_network(row: &Row) {
     let relay = Relay::start(primary.port());
     let replica = server(&["--repl-timeout", "2"]);
     ok(&replica, &format!("REPLICAOF 127.0.0.1 {}", relay.port));
-    await_link(&mut replica.client());
+    replica.client().await_link();
     let mut witness = row.watch(replica.client());
     relay.set(HOLD);
     witness.finds(LINK_DOWN);
@@ -432,6 +431,6 @@ fn lossy_failover(row: &Row) {
     ok(&new, "REPLICAOF NO ONE");
     ok(&new, "SET seen v");
     ok(&old, "SET unseen v");
-    follow(&mut old.client(), &new);
+    old.client().follow(new.port());
     witness.finds("may have dropped writes");
 }

@@ -9,7 +9,6 @@ use ochre_testkit::{Client, Server, free_port};
 use super::NEVER;
 use crate::persistence::machine::{Stall, await_info, data};
 use crate::persistence::trial::Trial;
-use crate::replication::replica::await_link;
 use crate::support::text_of;
 
 /// The slot of the key `b`.
@@ -35,10 +34,6 @@ fn id(client: &mut Client) -> String {
     text_of(&client.line("CLUSTER MYID"))
 }
 
-fn ok(client: &mut Client, command: &str) {
-    assert_eq!(client.shown(command), "OK", "{command}");
-}
-
 /// The node's slots and marks, and its keys unless it has neither.
 fn slots_and_keys(client: &mut Client) -> String {
     let slots = own_line(client)[8..].join(" ");
@@ -53,7 +48,7 @@ fn join(nodes: &mut [&mut Client]) {
         panic!("{line:?}");
     };
     for node in &mut nodes[1..] {
-        ok(node, &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"));
+        node.ok(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"));
     }
     let ids = Vec::from_iter(nodes.iter_mut().map(|node| id(node)));
     for node in nodes {
@@ -70,13 +65,13 @@ fn pair(is_source: bool) -> (Trial, Server) {
     let mut trial = Trial::observing(&format!("{NEVER} {}", node_options()), slots_and_keys);
     let other = other_node();
     let mut theirs = other.client();
-    ok(trial.client(), "CLUSTER ADDSLOTS 0");
-    ok(&mut theirs, &format!("CLUSTER ADDSLOTSRANGE 1 {} {} 16383", SLOT - 1, SLOT + 1));
+    trial.client().ok("CLUSTER ADDSLOTS 0");
+    theirs.ok(&format!("CLUSTER ADDSLOTSRANGE 1 {} {} 16383", SLOT - 1, SLOT + 1));
     let mut nodes = [&mut theirs, trial.client()];
-    ok(nodes[0], "CLUSTER SET-CONFIG-EPOCH 1");
-    ok(nodes[usize::from(is_source)], &format!("CLUSTER ADDSLOTS {SLOT}"));
+    nodes[0].ok("CLUSTER SET-CONFIG-EPOCH 1");
+    nodes[usize::from(is_source)].ok(&format!("CLUSTER ADDSLOTS {SLOT}"));
     join(&mut nodes);
-    ok(nodes[usize::from(is_source)], "SET b precious");
+    nodes[usize::from(is_source)].ok("SET b precious");
     trial.run("SAVE").run("CLUSTER SAVECONFIG").confirmed();
     (trial, other)
 }
@@ -88,7 +83,7 @@ fn migrate(port: u16) -> String {
 
 /// Moves the slot atomically, and waits until the source has deleted its key.
 fn move_atomically(source: &mut Client, target: &mut Client) {
-    ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(target)));
+    source.ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(target)));
     let count = format!("CLUSTER COUNTKEYSINSLOT {SLOT}");
     wait_until("the key has gone", || source.integer(&count) == 0);
     wait_until("the target has it", || target.shown("GET b") == "\"precious\"");
@@ -108,8 +103,8 @@ fn the_target_keeps_a_key_that_migrate_has_moved() {
     let mut theirs = source.client();
     let target = id(trial.client());
     trial.run(&format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(&mut theirs))).confirmed();
-    ok(&mut theirs, &format!("CLUSTER SETSLOT {SLOT} MIGRATING {target}"));
-    ok(&mut theirs, &migrate(trial.machine.port));
+    theirs.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {target}"));
+    theirs.ok(&migrate(trial.machine.port));
     assert!(trial.observe().confirmed().state().contains("b="));
     trial.run(&format!("CLUSTER SETSLOT {SLOT} NODE {target}")).confirmed();
     drop(source);
@@ -121,7 +116,7 @@ fn the_source_revives_no_key_that_migrate_has_moved() {
     let (mut trial, target) = pair(true);
     let first = trial.disk.moment_count();
     let mut theirs = target.client();
-    ok(&mut theirs, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(trial.client())));
+    theirs.ok(&format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(trial.client())));
     trial.run(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(&mut theirs))).confirmed();
     let stall = Stall::new(&trial.disk, |call| {
         call.operation == Operation::Sync && call.path.extension().unwrap() == "aof"
@@ -138,7 +133,7 @@ fn the_source_revives_no_key_that_migrate_has_moved() {
     trial.observe().confirmed();
     // The move is rolled back, so the owner of the slot becomes the target.
     trial.run(&format!("CLUSTER SETSLOT {SLOT} STABLE"));
-    ok(&mut theirs, &migrate(trial.machine.port));
+    theirs.ok(&migrate(trial.machine.port));
     trial.observe().confirmed();
     drop(target);
     trial.cut_from(first);
@@ -176,18 +171,18 @@ fn a_node_remembers_its_vote() {
     let others = [other_node(), other_node()];
     let [mut primary, mut replica] = others.each_ref().map(Server::client);
     trial.run("CLUSTER ADDSLOTS 0").confirmed();
-    ok(&mut primary, "CLUSTER SET-CONFIG-EPOCH 1");
-    ok(&mut primary, "CLUSTER ADDSLOTSRANGE 1 16383");
+    primary.ok("CLUSTER SET-CONFIG-EPOCH 1");
+    primary.ok("CLUSTER ADDSLOTSRANGE 1 16383");
     join(&mut [trial.client(), &mut primary, &mut replica]);
-    ok(&mut replica, &format!("CLUSTER REPLICATE {}", id(&mut primary)));
+    replica.ok(&format!("CLUSTER REPLICATE {}", id(&mut primary)));
     await_info(&mut replica, "role", "slave");
-    await_link(&mut replica);
+    replica.await_link();
     let replicas = format!("CLUSTER REPLICAS {}", id(&mut primary));
     for voter in [trial.client(), &mut primary] {
         wait_until("it knows the replica", || voter.shown(&replicas) != "[]");
     }
     let first = trial.disk.moment_count();
-    ok(&mut replica, "CLUSTER FAILOVER");
+    replica.ok("CLUSTER FAILOVER");
     let line = wait_for("it has won", || Some(own_line(&mut replica)).filter(|it| it.len() > 8));
     for outcome in trial.disk.image().power_cuts() {
         let (_, text) = outcome.image.files().find(|it| it.0.ends_with("nodes.conf")).unwrap();
@@ -202,13 +197,13 @@ fn a_reset_replica_does_not_get_its_old_keys_back() {
     let mut trial = Trial::new(&format!("{NEVER} {}", node_options()));
     let primary = other_node();
     let mut theirs = primary.client();
-    ok(&mut theirs, "CLUSTER ADDSLOTSRANGE 0 16383");
+    theirs.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     join(&mut [&mut theirs, trial.client()]);
-    ok(&mut theirs, "SET b old");
-    ok(trial.client(), &format!("CLUSTER REPLICATE {}", id(&mut theirs)));
+    theirs.ok("SET b old");
+    trial.client().ok(&format!("CLUSTER REPLICATE {}", id(&mut theirs)));
     await_info(trial.client(), "aof_rewrites", "1");
     let client = trial.client();
-    ok(client, "CLUSTER RESET HARD");
+    client.ok("CLUSTER RESET HARD");
     wait_until("it is empty", || client.integer("DBSIZE") == 0);
     trial.run("SAVE").confirmed().cut_now("after the reset");
 }

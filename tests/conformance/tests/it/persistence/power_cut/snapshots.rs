@@ -5,7 +5,7 @@ use ochre_testkit::raw::wait_until;
 use super::ALWAYS;
 use crate::persistence::machine::{await_idle, await_info, noise};
 use crate::persistence::trial::Trial;
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 #[test]
 fn each_kind_of_save_replaces_the_snapshot_whole() {
@@ -23,8 +23,8 @@ fn synchronize(options: &str) {
     writer.line("INCR new");
     let mut trial = Trial::new(options);
     let first = trial.run("SET old 1").run("SAVE").confirmed().disk.moment_count();
-    follow(trial.client(), &primary);
-    await_link(trial.client());
+    trial.client().follow(primary.port());
+    trial.client().await_link();
     trial.observe();
     if !options.contains("swapdb") {
         trial.confirmed();
@@ -57,7 +57,7 @@ fn a_diskless_load_never_mixes_the_old_aof_with_the_new_stream() {
 fn a_promoted_writable_replica_acknowledges_nothing_until_its_aof_has_its_local_writes() {
     let mut trial = Trial::new(&format!("{ALWAYS} --replica-read-only no"));
     let primary = ochre(&[]);
-    follow(trial.client(), &primary);
+    trial.client().follow(primary.port());
     await_info(trial.client(), "aof_rewrites", "1");
     trial
         .run("SET n 100")

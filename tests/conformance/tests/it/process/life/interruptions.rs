@@ -6,7 +6,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, Server, TempDir};
 
-use crate::replication::replica::{await_link, follow, ochre};
+use crate::replication::replica::ochre;
 
 const AOF: [&str; 4] = ["--appendonly", "yes", "--io-threads", "4"];
 
@@ -43,8 +43,8 @@ fn a_write_during_a_slow_promotion_is_logged() {
     let primary = ochre(&[]);
     let mut replica = dir.server(&AOF);
     let [mut admin, mut reader, mut writer] = [(); 3].map(|()| replica.client());
-    follow(&mut admin, &primary);
-    await_link(&mut admin);
+    admin.follow(primary.port());
+    admin.await_link();
     let mut source = primary.client();
     source.line("SETRANGE a 5000 x");
     assert!(source.shown("WAITAOF 0 1 20000").ends_with("(int) 1]"));
@@ -70,8 +70,8 @@ fn a_shutdown_right_after_a_full_synchronization_keeps_all_writes() {
     primary.client().line("SET old 1");
     let mut replica = dir.server(&AOF);
     let mut client = replica.client();
-    follow(&mut client, &primary);
-    await_link(&mut client);
+    client.follow(primary.port());
+    client.await_link();
     client.line("REPLICAOF NO ONE");
     assert_eq!(client.shown("SET new 1"), "OK");
     shut_down(&mut replica);
@@ -169,7 +169,7 @@ fn an_interrupted_full_synchronization_leaves_the_files_alone() {
         primary.client().line("CONFIG SET rdb-key-save-delay 500");
         client.line("SET old 1");
         wait_until("the data is saved", || client.line("SAVE").error().is_none());
-        follow(&mut client, &primary);
+        client.follow(primary.port());
         await_info(&mut client, "loading", "1");
         primary.kill();
         await_info(&mut client, "loading", "0");
@@ -188,7 +188,7 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
     let mut replica = ochre(&["--save", "3600 1", "--rdb-key-save-delay", "25000"]);
     let mut client = replica.client();
     client.line("DEBUG POPULATE 100");
-    follow(&mut client, &primary);
+    client.follow(primary.port());
     wait_until("the link is made", || replica.log().contains("sync started"));
     assert!(client.try_cmd(&["SHUTDOWN"]).is_err());
     assert_eq!(replica.await_exit(), Some(0));
@@ -219,7 +219,7 @@ fn a_promotion_saves_the_writes_of_a_writable_replica() {
     let primary = ochre(&[]);
     let mut replica = dir.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
     let mut client = replica.client();
-    follow(&mut client, &primary);
+    client.follow(primary.port());
     await_info(&mut client, "aof_rewrites", "1");
     client.line("SET n 100");
     client.line("REPLICAOF NO ONE");
@@ -261,7 +261,7 @@ fn overlapping_slow_commands_starve_neither_a_save_nor_replicaof() {
         }
         let mut client = server.client();
         assert_eq!(client.shown("SAVE"), "OK");
-        follow(&mut client, &primary);
-        await_link(&mut client);
+        client.follow(primary.port());
+        client.await_link();
     });
 }

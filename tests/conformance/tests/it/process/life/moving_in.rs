@@ -4,13 +4,13 @@
 use ochre_testkit::{Client, Program, Server, TempDir};
 
 use super::FILES;
-use crate::persistence::save_format::{digest, fill};
+use crate::persistence::save_format::fill;
 
 /// The compared state: all values of all databases, an expiry, and a function.
 fn contents(client: &mut Client) -> String {
     let expiry = client.shown("PEXPIRETIME expires");
     let function = client.shown("FCALL one 0");
-    format!("{:?}, {expiry}, {function}", digest(client))
+    format!("{:?}, {expiry}, {function}", client.digest())
 }
 
 /// Shuts a server down cleanly, which saves a snapshot if it has save points.

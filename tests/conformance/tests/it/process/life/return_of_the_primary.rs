@@ -4,7 +4,7 @@
 use ochre_testkit::{Client, Server, TempDir, Value};
 
 use super::{ADMIN, FILES, Setup, connect, fill, start};
-use crate::replication::replica::{follow, same, write};
+use crate::replication::replica::{same, write};
 
 const SETUPS: [Setup<'_>; 2] = [
     Setup {
@@ -41,7 +41,7 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
     let (mut primary, mut a) = begin(0);
     let (replica, mut b) = begin(1);
     fill(&mut a, setup);
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     write(&mut a, 1, 300);
     same(&mut a, &mut [&mut b]);
     primary.kill();
@@ -49,13 +49,13 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
     write(&mut b, 2, 300);
     // The old primary loads its data and becomes a replica.
     let (primary, mut a) = begin(0);
-    follow(&mut a, &replica);
+    a.follow(replica.port());
     same(&mut b, &mut [&mut a]);
     write(&mut b, 3, 100);
     same(&mut b, &mut [&mut a]);
     // Switch back while the other server is still running.
     promote(&mut a);
-    follow(&mut b, &primary);
+    b.follow(primary.port());
     write(&mut a, 4, 100);
     same(&mut a, &mut [&mut b]);
 }

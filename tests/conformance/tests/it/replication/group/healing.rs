@@ -100,7 +100,7 @@ fn a_candidate_that_cannot_read_the_snapshot_of_its_catch_up_looks_down() {
 
     nodes[0].server.kill();
     nodes[2].ok("REPLICAOF NO ONE");
-    follow(&mut nodes[1].server.client(), &nodes[2].server);
+    nodes[1].server.client().follow(nodes[2].server.port());
 
     let mut sentinel = nodes[2].server.client();
     assert_eq!(sentinel.shown("CLIENT SETNAME sentinel-1-cmd"), "OK");
@@ -192,7 +192,7 @@ fn a_deposed_primary_closes_a_connection_at_its_next_command_on_data() {
     let nodes = group(&[]);
     let client = &mut nodes[0].server.client();
     nodes[1].ok("REPLICAOF NO ONE");
-    follow(&mut nodes[2].server.client(), &nodes[1].server);
+    nodes[2].server.client().follow(nodes[1].server.port());
     nodes[1].ok("SET k v");
 
     client.send_raw(b"PING\r\nGET k\r\n");

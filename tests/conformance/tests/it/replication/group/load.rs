@@ -46,7 +46,7 @@ fn a_write_above_the_output_limit_drops_no_member() {
 fn an_asynchronous_replica_is_dropped_at_most_once_for_one_write() {
     simulate!();
     let nodes = servers(&[&TIGHT[..], &["--min-sync-replicas", "0"]].concat());
-    nodes[1..].iter().for_each(|node| await_link(&mut node.server.client()));
+    nodes[1..].iter().for_each(|node| node.server.client().await_link());
     let client = &mut nodes[0].server.client();
 
     client.cmd(&["SET", "large", &"x".repeat(3_000_000)]);
@@ -82,7 +82,7 @@ fn a_new_leader_has_the_log_that_a_live_member_lacks() {
 
     nodes[0].server.kill();
     nodes[1].ok("REPLICAOF NO ONE");
-    follow(&mut nodes[2].server.client(), &nodes[1].server);
+    nodes[2].server.client().follow(nodes[1].server.port());
     nodes[2].ok("CLIENT UNPAUSE");
     nodes[1].ok("SET k v");
     assert_eq!(stat(&nodes[1], "sync_full"), "0");

@@ -10,7 +10,6 @@ use std::time::Duration;
 use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, free_port};
 
-use super::replica::{await_link, follow};
 use crate::cluster::atomic::{begin, field, migrate, newest};
 use crate::cluster::nodes::{Cluster, text};
 use crate::sentinel::watch::eventually;
@@ -204,7 +203,7 @@ fn a_leader_that_is_deposed_and_leads_again_confirms_no_dropped_write() {
     assert!(is_silent(&mut client));
     nodes[1].ok("REPLICAOF NO ONE");
     for node in [&nodes[0], &nodes[2]] {
-        follow(&mut node.server.client(), &nodes[1].server);
+        node.server.client().follow(nodes[1].server.port());
     }
     nodes.iter().for_each(|node| node.ok("CLIENT UNPAUSE"));
     nodes[1].await_whole();
@@ -234,10 +233,10 @@ fn a_node_keeps_its_id_over_a_shutdown_but_not_over_a_crash() {
     replica.send("SHUTDOWN").until_closed();
     replica.server.await_exit();
     replica.restart();
-    await_link(&mut replica.server.client());
+    replica.server.client().await_link();
     assert_eq!(id(&replica), first);
     replica.restart();
-    await_link(&mut replica.server.client());
+    replica.server.client().await_link();
     assert_ne!(id(&replica), first);
     primary.await_whole();
 }
@@ -246,7 +245,7 @@ fn a_node_keeps_its_id_over_a_shutdown_but_not_over_a_crash() {
 fn switching_on_and_off_and_a_hand_over_close_no_connection() {
     simulate!();
     let nodes = servers(&["--min-sync-replicas", "0"]);
-    nodes[1..].iter().for_each(|node| await_link(&mut node.server.client()));
+    nodes[1..].iter().for_each(|node| node.server.client().await_link());
     let mut client = nodes[0].server.client();
     let steps = [[2, 1], [1, 1], [0, 1], [0, 0], [1, 0], [2, 0], [1, 1], [2, 1], [0, 1]];
     for (count, [node, replicas]) in (1..).zip(steps) {
@@ -267,11 +266,11 @@ fn a_member_takes_no_data_from_a_primary_outside_its_group() {
     let stranger = Node::start(&["--min-sync-replicas", "0"]);
     nodes[0].ok("SET precious v");
     eventually("it has the key", || nodes[1].shown("GET precious") == "\"v\"");
-    follow(&mut nodes[1].server.client(), &stranger.server);
+    nodes[1].server.client().follow(stranger.server.port());
     eventually("it refuses", || nodes[1].server.log().contains("does not lead"));
     assert_eq!(nodes[1].shown("GET precious"), "\"v\"");
-    follow(&mut stranger.server.client(), &nodes[0].server);
-    await_link(&mut stranger.server.client());
+    stranger.server.client().follow(nodes[0].server.port());
+    stranger.server.client().await_link();
     assert_eq!(stranger.server.client().info("replication", "slave_priority"), "0");
     let hand_over = format!("FAILOVER TO 127.0.0.1 {}", stranger.server.port());
     assert!(nodes[0].shown(&hand_over).contains("lacks min-sync-replicas"));
@@ -282,10 +281,10 @@ fn a_member_takes_no_data_from_a_primary_outside_its_group() {
 fn a_replica_of_redis_follows_a_group_through_its_membership_changes() {
     let mut nodes = group(&[]);
     let redis = Server::start(&Program::Redis7, &NO_PASSWORD);
-    follow(&mut redis.client(), &nodes[0].server);
-    await_link(&mut redis.client());
+    redis.client().follow(nodes[0].server.port());
+    redis.client().await_link();
     nodes[2].restart();
-    await_link(&mut nodes[2].server.client());
+    nodes[2].server.client().await_link();
     nodes[0].await_whole();
     nodes[0].ok("SET k v");
     eventually("it has the key", || redis.client().shown("GET k") == "\"v\"");
@@ -456,7 +455,7 @@ fn a_learner_that_was_silent_on_an_open_connection_can_still_join() {
     simulate!();
     let nodes = group(&[]);
     let learner = Node::start(&["--replicaof", "127.0.0.1", &nodes[0].server.port().to_string()]);
-    await_link(&mut learner.server.client());
+    learner.server.client().await_link();
     learner.server.signal("-STOP");
     sleep(Duration::from_secs(20));
     learner.server.signal("-CONT");
