@@ -295,9 +295,9 @@ mod tests {
     struct Slow<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             let Some((first, rest)) = self.0.split_first() else { return Ok(0) };
-            room[0] = *first;
+            buffer[0] = *first;
             self.0 = rest;
             Ok(1)
         }

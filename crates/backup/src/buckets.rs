@@ -239,9 +239,9 @@ struct Download<'a> {
 }
 
 impl Read for Download<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.range.read(room)?;
-        if count > 0 || self.asked >= self.bytes || room.is_empty() {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.range.read(buffer)?;
+        if count > 0 || self.asked >= self.bytes || buffer.is_empty() {
             return Ok(count);
         }
         let end = self.bytes.min(self.asked + PART_BYTES);
@@ -262,6 +262,6 @@ impl Read for Download<'_> {
         }
         self.asked = end;
         self.range = io::Cursor::new(Vec::from(bytes));
-        self.range.read(room)
+        self.range.read(buffer)
     }
 }

@@ -214,8 +214,8 @@ impl std::fmt::Debug for Object<'_> {
 }
 
 impl Read for Object<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        self.reader.read(room)
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.reader.read(buffer)
     }
 }
 

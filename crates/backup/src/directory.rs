@@ -163,9 +163,9 @@ struct Reader<'a> {
 }
 
 impl Read for Reader<'_> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = || {
-            let count = self.file.read(room)?;
+            let count = self.file.read(buffer)?;
             let now = self.file.metadata()?;
             if now.bytes != self.opened.bytes || now.modified_ns != self.opened.modified_ns {
                 return Err(io::Error::other("the file has changed"));

@@ -59,10 +59,10 @@ impl<R: Read, W: Write> Tee<R, W> {
 }
 
 impl<R: Read, W: Write> Read for Tee<R, W> {
-    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.read.read(room)?;
-        self.write.write_all(&room[..count])?;
-        self.sum.add(&room[..count]);
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.read.read(buffer)?;
+        self.write.write_all(&buffer[..count])?;
+        self.sum.add(&buffer[..count]);
         self.bytes += count as u64;
         Ok(count)
     }

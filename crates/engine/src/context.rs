@@ -27,14 +27,14 @@ pub struct Context<'t> {
     /// The client's output buffer.
     pub out: &'t mut Output,
     /// The locks of the transaction in progress, while a session command runs in it.
-    pub held: Option<Locked<'static>>,
+    pub outer_locks: Option<Locked<'static>>,
 }
 
 impl Context<'_> {
     /// Runs `visit` on every shard, one after another: under the locks of the transaction in
     /// progress when there is one, else under each shard's own.
     pub fn each_shard(&mut self, mut visit: impl FnMut(&mut Shard)) {
-        match &mut self.held {
+        match &mut self.outer_locks {
             Some(locked) if locked.holds_all() => locked.each_mut().for_each(visit),
             _ => {
                 for id in 0..self.engine.shards.count() {

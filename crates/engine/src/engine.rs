@@ -34,7 +34,7 @@ use crate::state::hotkeys::HotKeys;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{self, Mailbox, Message};
 use crate::state::migrations::Migrations;
-use crate::state::pause::{Holder, Pause, Pauses};
+use crate::state::pause::{Pause, PauseCause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
@@ -95,8 +95,8 @@ pub struct Stopwatch {
 
 impl Stopwatch {
     /// Records whether the condition holds now.
-    pub fn sample(&mut self, holds: bool, now_ms: i64) {
-        if holds {
+    pub fn sample(&mut self, is_paused_by: bool, now_ms: i64) {
+        if is_paused_by {
             self.since_ms.get_or_insert(now_ms);
         } else if let Some(since_ms) = self.since_ms.take() {
             self.ended_ms += now_ms - since_ms;
@@ -559,16 +559,16 @@ impl Engine {
         self.pauses.at(now_ms)
     }
 
-    /// Pauses or resumes writes on behalf of `holder`. Returns the version of the barrier after
+    /// Pauses or resumes writes on behalf of `cause`. Returns the version of the barrier after
     /// which no write runs.
-    pub(crate) fn hold_writes(&self, holder: Holder, on: bool) -> u64 {
-        self.pauses.hold_writes(holder, on);
+    pub(crate) fn pause_writes(&self, cause: PauseCause, on: bool) -> u64 {
+        self.pauses.pause_writes(cause, on);
         self.shards.raise_version()
     }
 
     /// Whether the server itself has paused writes, as for a failover or a shutdown.
-    pub fn holds_writes(&self) -> bool {
-        self.pauses.holds_writes()
+    pub fn has_paused_writes(&self) -> bool {
+        self.pauses.has_paused_writes()
     }
 
     /// Number of blocked clients.
@@ -701,7 +701,7 @@ impl ochre_command::server::Server for Engine {
     fn has_all_keys(&self, scope: ochre_command::parts::Scope) -> bool {
         let Some(handle) = self.cluster.handle() else { return true };
         // A grant ends after the new view has appeared, so the view is read second.
-        let granted = self.migrations.held().granted.clone();
+        let granted = self.migrations.paused().granted.clone();
         let view = handle.view();
         let leader_term = self.group.leader_term().filter(|_| self.group.is_on());
 

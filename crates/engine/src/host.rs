@@ -14,7 +14,7 @@ use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
 use ochre_config::snapshot::LogLevel;
 use ochre_config::{Id, Settings};
-use ochre_observe::deletions::{Deletion, Hold};
+use ochre_observe::deletions::{Deletion, RecoveryFiles};
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
@@ -137,10 +137,14 @@ pub trait Storage {
 
     /// Keeps the files that can undo a new mass deletion, if there are any. The caller holds the
     /// deletion's shard locks.
-    fn hold_files(&self, settings: &Settings, deletion: &Deletion) -> Option<Hold>;
+    fn keep_recovery_files(
+        &self,
+        settings: &Settings,
+        deletion: &Deletion,
+    ) -> Option<RecoveryFiles>;
 
     /// Removes the files that were kept to undo a mass deletion.
-    fn release_files(&self, hold: &Hold);
+    fn remove_recovery_files(&self, files: &RecoveryFiles);
 
     /// Starts the restore or preview of a mass deletion on a background thread. It runs its
     /// commands as `user`, for the client `requester`.

@@ -170,8 +170,8 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         ctx.data.db_mut(key).set_expiry(entry_ref, Some(at));
         ctx.data.touch(key, entry_ref);
         ctx.data.changed(key, Class::Generic, "expire");
-        let mut room = [0; I64_TEXT_MAX];
-        let at = format_i64(at, &mut room);
+        let mut buffer = [0; I64_TEXT_MAX];
+        let at = format_i64(at, &mut buffer);
         ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
     }
 

@@ -98,16 +98,16 @@ fn corrupt(_: Corrupt) -> ReplyError {
 }
 
 /// Validates a string as a HyperLogLog and returns its bytes and encoding.
-fn checked<'a>(text: Text<'a>, room: &'a mut TextBuffer) -> Result<(&'a [u8], Form)> {
-    let bytes = text.bytes(room);
+fn checked<'a>(text: Text<'a>, buffer: &'a mut TextBuffer) -> Result<(&'a [u8], Form)> {
+    let bytes = text.bytes(buffer);
     let form = sketch::form(bytes).ok_or(NO_SKETCH)?;
     Ok((bytes, form))
 }
 
 /// A copy of the sketch at `entry_ref`.
 fn copy(data: &Data<'_>, key: Key<'_>, entry_ref: EntryRef) -> Result<Vec<u8>> {
-    let mut room = TextBuffer::default();
-    Ok(checked(data.text_at(key, entry_ref)?, &mut room)?.0.to_vec())
+    let mut buffer = TextBuffer::default();
+    Ok(checked(data.text_at(key, entry_ref)?, &mut buffer)?.0.to_vec())
 }
 
 /// Stores a sketch that was changed.
@@ -148,8 +148,8 @@ fn add_to(
     entry_ref: EntryRef,
     elements: &[&[u8]],
 ) -> Result<usize> {
-    let mut room = TextBuffer::default();
-    let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut room)?;
+    let mut buffer = TextBuffer::default();
+    let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut buffer)?;
     if form == Form::Dense {
         let len = bytes.len();
         return with_bytes_mut(data, key, Some(entry_ref), len, |bytes| {
@@ -200,12 +200,12 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let key = ctx.key(1);
-    let mut room = TextBuffer::default();
+    let mut buffer = TextBuffer::default();
     let Some(text) = ctx.data.text(key)? else {
         ctx.reply.integer(0);
         return Ok(());
     };
-    let (bytes, _) = checked(text, &mut room)?;
+    let (bytes, _) = checked(text, &mut buffer)?;
 
     if let Some(count) = sketch::cached(bytes) {
         ctx.reply.integer(count as i64);
@@ -223,8 +223,8 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
 
 /// Merges a sketch into `all`. Returns the sketch's encoding.
 fn merge(all: &mut Registers, text: Text<'_>) -> Result<Form> {
-    let mut room = TextBuffer::default();
-    let (bytes, form) = checked(text, &mut room)?;
+    let mut buffer = TextBuffer::default();
+    let (bytes, form) = checked(text, &mut buffer)?;
     token::spend(bytes.len())?;
     all.merge(bytes).map_err(corrupt)?;
     Ok(form)

@@ -131,7 +131,7 @@ impl Bench {
             self.blocked = block.is_some();
             self.block = block;
         }
-        self.shared_bytes = out.held() - out.allocated();
+        self.shared_bytes = out.memory_bytes() - out.allocated();
         out.pending_bytes().collect()
     }
 

@@ -136,9 +136,9 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     };
     let outcome = bucket.take(quantity, now, full_at)?;
     if let Some(full_at) = outcome.full_at.filter(|full_at| quantity > 0 && *full_at > now) {
-        let mut room = [0; I64_TEXT_MAX];
+        let mut buffer = [0; I64_TEXT_MAX];
         let expiry = div_round_up(full_at, NANOS_PER_MILLI);
-        store(ctx, key, format_i64(full_at, &mut room), Some(expiry), false);
+        store(ctx, key, format_i64(full_at, &mut buffer), Some(expiry), false);
     }
 
     ctx.reply.array(5);

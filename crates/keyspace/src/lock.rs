@@ -191,13 +191,13 @@ pub struct Shards {
 }
 
 /// The held locks, in ascending order.
-enum Held<'k> {
+enum Guards<'k> {
     /// A single lock: the common case.
     One([Guard<'k>; 1]),
     Set(Vec<Guard<'k>>),
 }
 
-impl<'k> Held<'k> {
+impl<'k> Guards<'k> {
     #[inline]
     fn guards(&self) -> &[Guard<'k>] {
         match self {
@@ -296,12 +296,12 @@ impl Shards {
     /// Locks one shard, or fails if it stays busy after a short spin.
     #[inline]
     pub(crate) fn lock_one_soon(&self, id: ShardId) -> Result<Locked<'_>, Obstacle> {
-        Ok(Locked::new(self, Held::One([self.cell(id).lock_soon()?])))
+        Ok(Locked::new(self, Guards::One([self.cell(id).lock_soon()?])))
     }
 
     /// Locks one shard if no other thread holds it.
     pub(crate) fn lock_one_if_free(&self, id: ShardId) -> Option<Locked<'_>> {
-        Some(Locked::new(self, Held::One([self.cell(id).try_lock()?])))
+        Some(Locked::new(self, Guards::One([self.cell(id).try_lock()?])))
     }
 
     /// Locks shards whose IDs ascend, or fails if one stays busy after a short spin.
@@ -315,18 +315,18 @@ impl Shards {
         for id in ids {
             held.push(self.cell(id).lock_soon()?);
         }
-        Ok(Locked::new(self, Held::Set(held)))
+        Ok(Locked::new(self, Guards::Set(held)))
     }
 
     /// Locks shards whose IDs ascend, and blocks if necessary. For a command that has begun.
     pub(crate) fn lock_set(&self, ids: &[ShardId]) -> Locked<'_> {
         debug_assert!(ids.is_sorted(), "shards are locked in ascending order");
-        Locked::new(self, Held::Set(ids.iter().map(|id| self.cell(*id).lock()).collect()))
+        Locked::new(self, Guards::Set(ids.iter().map(|id| self.cell(*id).lock()).collect()))
     }
 
     /// Returns an empty lock set.
     pub fn lock_none(&self) -> Locked<'_> {
-        Locked::new(self, Held::Set(Vec::new()))
+        Locked::new(self, Guards::Set(Vec::new()))
     }
 
     /// Runs `visit` under one shard's lock, without admission. Keys may be detached, and an exclusive
@@ -416,7 +416,7 @@ impl Shards {
 /// A set of locked shards. Dropping it releases the locks.
 pub struct Locked<'k> {
     shards: &'k Shards,
-    held: Held<'k>,
+    held: Guards<'k>,
     /// The command is exclusive, so it may lock further shards.
     is_exclusive: bool,
     /// The census knows that these shards may change.
@@ -433,7 +433,7 @@ impl std::fmt::Debug for Locked<'_> {
 
 impl<'k> Locked<'k> {
     #[inline]
-    fn new(shards: &'k Shards, held: Held<'k>) -> Self {
+    fn new(shards: &'k Shards, held: Guards<'k>) -> Self {
         Self { shards, held, is_exclusive: false, is_announced: false, _runner: None }
     }
 
@@ -482,7 +482,7 @@ impl<'k> Locked<'k> {
     pub fn shard(&self, hash: u64) -> &Shard {
         let id = self.shards.of(hash);
         match &self.held {
-            Held::One([guard]) if guard.id() == id => &guard.shard,
+            Guards::One([guard]) if guard.id() == id => &guard.shard,
             held => &held.guards()[self.position(id).unwrap_or_else(|_| undeclared(id))].shard,
         }
     }
@@ -520,7 +520,7 @@ impl<'k> Locked<'k> {
     fn shard_unannounced(&mut self, hash: u64) -> &mut Shard {
         let id = self.shards.of(hash);
         let at = match &self.held {
-            Held::One([guard]) if guard.id() == id => 0,
+            Guards::One([guard]) if guard.id() == id => 0,
             _ => self.position(id).unwrap_or_else(|_| undeclared(id)),
         };
         &mut self.held.guards_mut()[at].shard
@@ -598,7 +598,7 @@ impl<'k> Locked<'k> {
         let id = self.shards.of(hash);
         match (self.position(id), &mut self.held) {
             (Ok(_), _) => true,
-            (Err(at), Held::Set(guards)) if self.is_exclusive => {
+            (Err(at), Guards::Set(guards)) if self.is_exclusive => {
                 guards.insert(at, self.shards.cell(id).lock());
                 guards[at].announce_change(self.shards.census.running_cut());
                 true
@@ -611,7 +611,7 @@ impl<'k> Locked<'k> {
     pub fn widen_all(&mut self) -> bool {
         if self.is_exclusive
             && !self.holds_all()
-            && let Held::Set(guards) = &mut self.held
+            && let Guards::Set(guards) = &mut self.held
         {
             self.shards.fetch_locks(self.shards.ids());
             // The locks that are held stay held, and the new list ascends like the old one.

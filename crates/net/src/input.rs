@@ -94,7 +94,7 @@ impl Input {
     }
 
     /// Spare capacity in bytes.
-    pub fn room(&self) -> usize {
+    pub fn spare_capacity(&self) -> usize {
         self.pending.capacity() + self.large_bytes().map_or(0, Vec::capacity) - self.len()
     }
 
@@ -280,7 +280,7 @@ mod tests {
         input.separate_large_argument(&mut parser);
         assert_eq!(input.growth(), ANNOUNCED);
         input.prepare_large_argument();
-        assert!((1..=ANNOUNCED).contains(&input.room()), "{}", input.room());
+        assert!((1..=ANNOUNCED).contains(&input.spare_capacity()), "{}", input.spare_capacity());
         let (mut client, mut socket) = connected();
         let mut scratch = vec![0; SCRATCH];
         let mut sent = 0usize;
@@ -290,7 +290,11 @@ mod tests {
             sent += block.len();
             while input.read(&mut socket, &mut scratch).unwrap() != Got::Nothing {}
             let most = (GROWTH_FACTOR * input.len()).max(ANNOUNCED) + STEP;
-            assert!(input.len() + input.room() <= most, "{} of {sent}", input.room());
+            assert!(
+                input.len() + input.spare_capacity() <= most,
+                "{} of {sent}",
+                input.spare_capacity()
+            );
         }
         assert_eq!(input.len(), sent + "*2\r\n$3\r\nGET\r\n$0\r\n".len());
     }
@@ -303,7 +307,7 @@ mod tests {
         input.keep(bytes, 3, 0);
         assert!(input.is_empty());
         input.release();
-        assert_eq!(input.room(), 0);
+        assert_eq!(input.spare_capacity(), 0);
     }
 
     #[test]

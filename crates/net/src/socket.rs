@@ -181,10 +181,10 @@ impl Socket {
     }
 
     /// Approximate user-space memory of the connection, in bytes.
-    pub fn held(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         match self {
             Self::Tcp(_) | Self::Unix(_) => 0,
-            Self::Tls(stream) => stream.held(),
+            Self::Tls(stream) => stream.memory_bytes(),
         }
     }
 }

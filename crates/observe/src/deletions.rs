@@ -47,7 +47,7 @@ impl Verb {
 
 /// The files that are kept to undo a mass deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hold {
+pub struct RecoveryFiles {
     /// The directory with links to the files.
     pub dir: PathBuf,
     /// The Unix second of the snapshot, if only a snapshot is held.
@@ -99,7 +99,7 @@ pub struct Deletion {
     /// The ID of the deletion's event; 0 after a restart.
     pub event: u64,
     /// The files that are kept to undo the deletion, if any.
-    pub hold: Option<Hold>,
+    pub files: Option<RecoveryFiles>,
     /// The latest restore or preview of this deletion.
     pub job: Option<Job>,
 }
@@ -195,10 +195,10 @@ impl Deletions {
     }
 
     /// Removes and returns the record of the files that can undo a deletion.
-    pub fn take_hold(&mut self, id: u64) -> Option<Hold> {
+    pub fn take_files(&mut self, id: u64) -> Option<RecoveryFiles> {
         let deletion = self.find(id)?;
         deletion.client = 0;
-        deletion.hold.take()
+        deletion.files.take()
     }
 
     /// Whether a deletion of this many keys may be added. A storm of flushes must not outrun
@@ -214,7 +214,7 @@ impl Deletions {
         if older.len() < KEPT {
             return None;
         }
-        let worth = |it: &Deletion| (it.is_busy(), it.hold.is_some(), it.keys.checked_ilog10());
+        let worth = |it: &Deletion| (it.is_busy(), it.files.is_some(), it.keys.checked_ilog10());
         let (at, _) = older.iter().enumerate().min_by_key(|(_, deletion)| worth(deletion))?;
         Some(self.0.remove(at))
     }

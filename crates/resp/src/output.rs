@@ -251,7 +251,7 @@ impl Output {
     }
 
     /// Heap bytes that the output keeps alive, with the shared strings.
-    pub fn held(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.allocated() + self.chain.shared_len
     }
 
@@ -387,7 +387,7 @@ mod tests {
         }
 
         output.advance(model.len());
-        assert!(output.held() <= KEEP);
+        assert!(output.memory_bytes() <= KEEP);
     }
 
     #[test]

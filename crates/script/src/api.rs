@@ -139,12 +139,12 @@ fn reworded(fault: Fault, compat: Compat) -> Fault {
 
 /// Formats a number that a script passes to a command.
 fn number_text<'f>(stack: &mut Stack<'f>, number: f64, compat: Compat) -> &'f [u8] {
-    let mut room = [0; ochre_base::num::F64_TEXT_MAX];
+    let mut buffer = [0; ochre_base::num::F64_TEXT_MAX];
     if compat == Compat::Redis70 || number.is_nan() {
         stack.push_string(format_g(number, 17));
     } else {
         // Adding zero turns -0 into 0.
-        stack.push_string(ochre_base::num::format_f64(number + 0.0, &mut room));
+        stack.push_string(ochre_base::num::format_f64(number + 0.0, &mut buffer));
     }
     stack.pin().as_string().unwrap_or_default()
 }

@@ -47,7 +47,7 @@ pub const PLANTED: &[Planted] = &[
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
     ("SkipLeasePings", Cluster, &["suspicion"], 2447),
     ("NoSlotCheck", Cluster, &["search"], 946),
-    ("NoHold", Cluster, &["search"], 786),
+    ("NoFreeze", Cluster, &["search"], 786),
     ("LocalStatistics", Cluster, &["search"], 106),
 ];
 
@@ -99,7 +99,7 @@ pub fn may_show(fault: &str, seed: u64) -> bool {
         "IgnoreFailedSelect" | "AwaitDiverged" | "LeaveDivergedBehind" => {
             plan.servers.iter().any(|server| server.is_misconfigured)
         }
-        "NoSlotCheck" | "NoHold" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
+        "NoSlotCheck" | "NoFreeze" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
         "StaleOffsets" => is_crowded(seed) && has_only(&[Fault::Isolation]),
         "SkipLeasePings" => is_crowded(seed) && plan.shards > 1,
         "ForgetRefusal" => {

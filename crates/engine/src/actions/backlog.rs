@@ -82,7 +82,7 @@ pub fn update_write_limit(
 
     replica.write_limit.store(new, Relaxed);
     engine.replicas.update_write_limit();
-    group::wake_loops(engine, group::Wake::Holders);
+    group::wake_loops(engine, group::Wake::Waiting);
 
     if is_stalled {
         let port = replica.port.load(Relaxed);

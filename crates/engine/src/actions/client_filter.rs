@@ -362,7 +362,7 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
         info.subscriptions[1].load(Ordering::Relaxed),
         info.subscriptions[2].load(Ordering::Relaxed),
         load(&info.query_bytes),
-        load(&info.query_room),
+        load(&info.query_spare),
         load(&info.multi_bytes),
         load(&info.output_bytes),
         load(&info.output_bytes),

@@ -112,7 +112,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
     };
     sum.mix(&number.to_be_bytes());
 
-    let mut room = [0; 20];
+    let mut buffer = [0; 20];
     let mut other = [0; 20];
     match kind {
         Type::String => {
@@ -122,12 +122,12 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         }
         Type::List => {
             for element in stored.list().into_iter().flat_map(ListRef::iter) {
-                sum.mix(element.text(&mut room));
+                sum.mix(element.text(&mut buffer));
             }
         }
         Type::Set => {
             for member in stored.set().into_iter().flat_map(SetRef::iter) {
-                sum.xor(member.text(&mut room));
+                sum.xor(member.text(&mut buffer));
             }
         }
         Type::Zset => {
@@ -142,7 +142,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
             let now = now_ms.max(0) as u64;
             for field in stored.hash().into_iter().flat_map(|hash| hash.iter(now)) {
                 let mut part = Sum::default();
-                part.mix(field.name.text(&mut room));
+                part.mix(field.name.text(&mut buffer));
                 part.mix(field.value.text(&mut other));
                 sum.xor(&part.0);
             }
@@ -161,7 +161,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
             for entry in stream_view(stored).into_iter().flat_map(Stream::iter) {
                 sum.mix(format!("{}.{}", entry.id.ms, entry.id.seq).as_bytes());
                 for (field, value) in entry.pairs() {
-                    sum.mix(field.text(&mut room));
+                    sum.mix(field.text(&mut buffer));
                     sum.mix(value.text(&mut other));
                 }
             }

@@ -133,11 +133,11 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     let deletion = deletions.add(new);
     if deletion.event == 0 {
         deletion.event = event(deletion);
-        deletion.hold = engine.host.hold_files(&worker.runtime.settings, deletion);
+        deletion.files = engine.host.keep_recovery_files(&worker.runtime.settings, deletion);
     } else {
         engine.diagnostics.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
     }
 
-    let holds_aof = deletion.hold.as_ref().is_some_and(|hold| hold.snapshot_s.is_none());
+    let holds_aof = deletion.files.as_ref().is_some_and(|files| files.snapshot_s.is_none());
     holds_aof.then_some(deletion.id)
 }

@@ -5,7 +5,7 @@
 //! failover-in-progress   that replica is followed; its PSYNC says FAILOVER, on which it becomes a primary
 //! ```
 //!
-//! Writes are paused with a separate bit from CLIENT PAUSE (`Engine::hold_writes`), so neither
+//! Writes are paused with a separate bit from CLIENT PAUSE (`Engine::pause_writes`), so neither
 //! pause ends the other. The pause ends when the new primary replies; this server is then a replica
 //! and refuses writes. Event loop 0 calls [`tick`] in each iteration, and the link thread
 //! reports the result.
@@ -26,7 +26,7 @@ use crate::actions::{group, replication};
 use crate::engine::Engine;
 use crate::state::failover::{FailoverRequest, RoleChange, Stage};
 use crate::state::mailbox::Message;
-use crate::state::pause::Holder;
+use crate::state::pause::PauseCause;
 use crate::state::primary_link::Primary;
 use crate::state::replicas::Replica;
 
@@ -51,7 +51,10 @@ pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, request: FailoverReques
     }
     *stage = Some(Stage::Waiting(request));
     engine.failover.on.store(true, Ordering::Release);
-    engine.failover.barrier.store(engine.hold_writes(Holder::Failover, true), Ordering::Release);
+    engine
+        .failover
+        .barrier
+        .store(engine.pause_writes(PauseCause::Failover, true), Ordering::Release);
     // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     engine.wake(0);
@@ -64,7 +67,7 @@ fn end(engine: &Engine, _: &RoleChange<'_>, how: &str) -> bool {
     engine.failover.on.store(false, Ordering::Release);
     if was.is_some() {
         engine.host.log(how);
-        engine.hold_writes(Holder::Failover, false);
+        engine.pause_writes(PauseCause::Failover, false);
         engine.send_to_all(|| Message::Wake);
     }
     was.is_some()

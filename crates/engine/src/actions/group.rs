@@ -22,7 +22,7 @@ use crate::state::replicas::GroupLink;
 pub(crate) enum Wake {
     Nobody,
     /// The loops that hold output, or whose writers wait for room in the log.
-    Holders,
+    Waiting,
     All,
 }
 
@@ -74,7 +74,7 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
     if old_lease <= now && now < leadership.lease_until {
         Wake::All
     } else if old_offset < leadership.commit_offset {
-        Wake::Holders
+        Wake::Waiting
     } else {
         Wake::Nobody
     }

@@ -24,7 +24,7 @@ pub(crate) fn post<'r>(engine: &Engine, clients: impl Iterator<Item = &'r Recipi
 
 /// Writes the pushes that wait for the client, unless its reply to a transaction has begun.
 pub fn deliver(cx: &mut Context<'_>) {
-    if cx.held.is_none() {
+    if cx.outer_locks.is_none() {
         let mailbox = &cx.engine.mailboxes[usize::from(cx.session.info.recipient.event_loop())];
         for push in mailbox.take_pushes_of(cx.session.id()) {
             write(cx.engine, cx.session, &push, cx.out.buffer());

@@ -1,6 +1,6 @@
 //! Shutdown by SHUTDOWN, SIGTERM or SIGINT, including the wait for replicas.
 //!
-//! Writes are held (`Engine::hold_writes`), and the commands that run now may end. If replicas lag,
+//! Writes are held (`Engine::pause_writes`), and the commands that run now may end. If replicas lag,
 //! the server then waits for up to `shutdown-timeout`, so that acknowledged writes reach them. An
 //! event loop calls [`tick`] at least every 100 ms. SHUTDOWN ABORT cancels the wait. The calling
 //! client blocks, and gets a reply only if the server keeps running.
@@ -27,7 +27,7 @@ use crate::actions::replication;
 use crate::engine::Engine;
 use crate::host::AskError;
 use crate::state::mailbox::Message;
-use crate::state::pause::Holder;
+use crate::state::pause::PauseCause;
 use crate::state::replicas::Replica;
 use crate::state::shutdown::{LastSave, Order, Stage};
 
@@ -114,7 +114,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> ShutdownStat
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
     let deadline_ms = if order.now { now_ms } else { now_ms.saturating_add(timeout_ms) };
 
-    let barrier = engine.hold_writes(Holder::Shutdown, true);
+    let barrier = engine.pause_writes(PauseCause::Shutdown, true);
     let new =
         stage.insert(Stage { order, deadline_ms, barrier, is_final: false, waiting: Vec::new() });
 
@@ -175,7 +175,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
 
 /// Runs the final stage of a shutdown. Only the thread that entered that stage calls this.
 fn finish_or_resume(engine: &'static Engine, order: Order) -> ShutdownStatus {
-    debug_assert!(engine.pauses.holds_writes(), "a write after the final save would be lost");
+    debug_assert!(engine.pauses.has_paused_writes(), "a write after the final save would be lost");
     if finish(engine, order) {
         return ShutdownStatus::Ends;
     }
@@ -215,7 +215,7 @@ fn resume_service(engine: &Engine, stage: &mut Option<Stage>) {
     engine.shutdown.restarts.store(false, Ordering::Relaxed);
     let Some(stage) = stage.take() else { return };
     engine.shutdown.on.store(false, Ordering::Release);
-    engine.hold_writes(Holder::Shutdown, false);
+    engine.pause_writes(PauseCause::Shutdown, false);
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {
         let client = waiter.recipient.id();
         let reply = format!("-{FAILED_TEXT}\r\n").into_bytes();

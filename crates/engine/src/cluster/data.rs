@@ -27,7 +27,7 @@ use crate::engine::Engine;
 use crate::request::apply;
 use crate::request::commit::commit;
 use crate::state::mailbox::Message;
-use crate::state::pause::Holder;
+use crate::state::pause::PauseCause;
 use crate::state::primary_link::{Freshness, LinkState, Primary, Relocation};
 use crate::state::slot_migration::Side;
 use crate::worker::{Caller, Worker};
@@ -139,14 +139,17 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             }
             Job::Pause(limit) => {
                 let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
-                engine.pauses.held_until_ms.store(until_ms, std::sync::atomic::Ordering::Relaxed);
-                engine.hold_writes(Holder::ClusterFailover, true);
+                engine
+                    .pauses
+                    .cluster_failover_ends_ms
+                    .store(until_ms, std::sync::atomic::Ordering::Relaxed);
+                engine.pause_writes(PauseCause::ClusterFailover, true);
                 engine.shards.barrier();
                 handle.writes_paused();
                 timeout = limit;
             }
             Job::Resume => {
-                engine.hold_writes(Holder::ClusterFailover, false);
+                engine.pause_writes(PauseCause::ClusterFailover, false);
                 engine.send_to_all(|| Message::Wake);
                 timeout = IDLE;
             }
@@ -352,7 +355,7 @@ pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
     let engine = cx.engine;
     let worker = &mut **cx.worker;
     let db = cx.session.db;
-    if let Some(held) = &mut cx.held {
+    if let Some(held) = &mut cx.outer_locks {
         while !delete_some(engine, worker, held, slot) {}
         return;
     }

@@ -272,7 +272,7 @@ fn decide(
 
     if keys.are_keys && view.is_mine(slot) && cx.worker.is_barred_from(slot) {
         // A running migration wakes the client when it ends.
-        let is_moving = cx.engine.migrations.hold_any();
+        let is_moving = cx.engine.migrations.pauses_any();
         return Err(if is_moving { Stop::Wait(&wait::MIGRATION) } else { NOT_SETTLED.into() });
     }
 

@@ -99,7 +99,10 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let context = SetContext { local_client: cx.session.info.is_local, loading };
     change(cx.engine, &args[2..], context)?;
     (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.versioned_runtime();
-    if cx.runtime().settings.sync_replicas == 0 && cx.engine.group.is_on() && cx.held.is_none() {
+    if cx.runtime().settings.sync_replicas == 0
+        && cx.engine.group.is_on()
+        && cx.outer_locks.is_none()
+    {
         admit::release_admission(cx);
         membership::await_switch_off(cx.engine);
     }

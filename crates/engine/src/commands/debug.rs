@@ -297,7 +297,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
     }
 
-    if cx.held.is_some() {
+    if cx.outer_locks.is_some() {
         return Err(ReplyError::fixed("ERR DEBUG RELOAD is not possible inside a transaction"));
     }
 
@@ -385,7 +385,7 @@ const LOADAOF_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
 fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
         ReplyError::fixed("ERR Error trying to load the AOF files, check server logs.");
-    if cx.held.is_some() {
+    if cx.outer_locks.is_some() {
         return Err(FAILED);
     }
     let _stopped = stop_clients(cx)?;
@@ -481,7 +481,7 @@ fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 /// Runs `with` under all locks: those of the transaction in progress, or fresh ones.
 fn under_all_locks<R>(cx: &mut Context<'_>, with: impl FnOnce(&mut Locked<'static>) -> R) -> R {
-    match &mut cx.held {
+    match &mut cx.outer_locks {
         Some(locked) => with(locked),
         None => with(&mut cx.engine.shards.lock_all()),
     }
@@ -590,7 +590,7 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 shard.mark_changed(index, key.name);
             }
         };
-        match &mut cx.held {
+        match &mut cx.outer_locks {
             Some(locked) => put(locked.shard_mut(key.hash)),
             None => cx.engine.shards.visit(cx.engine.shards.of(key.hash), put),
         }

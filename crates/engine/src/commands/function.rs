@@ -336,7 +336,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
     let scripts = &cx.engine.scripts;
     // As in Redis, the answer comes when the running function has ended or is busy.
     if let Some(script) =
-        scripts.first_not_busy().filter(|_| cx.held.is_none() && !scripts.is_busy())
+        scripts.first_not_busy().filter(|_| cx.outer_locks.is_none() && !scripts.is_busy())
     {
         return Err(Retry::new(script.into(), Scope::Exclusive).into());
     }

@@ -55,7 +55,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
 
     let engine = cx.engine;
     let names_sizes = names("keysizes") && !cx.engine.is_sentinel();
-    let is_admitted = if cx.held.is_some() {
+    let is_admitted = if cx.outer_locks.is_some() {
         true
     } else if names_sizes {
         // A scan of all keys is a slow command itself, and waits for its turn.
@@ -70,7 +70,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     }
 
     cx.flush_counts();
-    let reach = match &cx.held {
+    let reach = match &cx.outer_locks {
         Some(locked) if locked.holds_all() => Reach::Held(locked),
         _ if is_admitted => Reach::Within(ADMITTED_TIMEOUT_MS),
         _ => Reach::Within(TIMEOUT_MS),

@@ -44,7 +44,7 @@ impl KeySizes {
     pub(super) fn count(cx: &mut Context<'_>) -> Self {
         let mut sizes = Self::default();
         let shards = &cx.engine.shards;
-        if let Some(locked) = &cx.held
+        if let Some(locked) = &cx.outer_locks
             && locked.holds_all()
         {
             for shard in locked.each() {

@@ -94,7 +94,7 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
         is_live.then(|| db.key_bytes(slot))
     };
 
-    let bytes = match &mut cx.held {
+    let bytes = match &mut cx.outer_locks {
         Some(locked) => measure(locked.shard_mut(key.hash)),
         None => measure(admit::command(cx, Scope::Read(&[key]))?.shard_mut(key.hash)),
     };
@@ -176,7 +176,7 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let startup = cx.engine.host.facts().startup_memory;
     let buffers = Buffers::of(cx.engine);
-    let all_locks = cx.held.as_ref().filter(|locked| locked.holds_all());
+    let all_locks = cx.outer_locks.as_ref().filter(|locked| locked.holds_all());
     let counts = survey(cx.engine, all_locks.map_or(Reach::Within(0), Reach::Held)).counts;
 
     let mut facts = recent_memory_facts(cx.engine, cx.worker.now.steady_ms);

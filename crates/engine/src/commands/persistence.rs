@@ -90,7 +90,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Ok(());
     };
 
-    let holds_locks = cx.held.is_some();
+    let holds_locks = cx.outer_locks.is_some();
     if cx.engine.host.save_in_background(cx.engine, claim, holds_locks).is_err() {
         return Err(ReplyError::fixed("ERR"));
     }
@@ -102,7 +102,7 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let saves = &cx.engine.saves;
     // Inside a transaction the save is deferred, as in Redis and Valkey, so that it includes the
     // whole transaction.
-    let in_transaction = cx.held.is_some();
+    let in_transaction = cx.outer_locks.is_some();
     if !in_transaction
         && let Some(claim) = saves.try_claim(Work::Rewrite, cx.worker.now.steady_ms / 1000)
     {

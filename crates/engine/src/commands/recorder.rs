@@ -276,13 +276,15 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let mut reply = cx.reply();
     reply.array(deletions.len());
     for it in deletions.iter().rev() {
-        let (source, dir) = match &it.hold {
+        let (source, dir) = match &it.files {
             None => ("none", String::new()),
-            Some(hold) if hold.snapshot_s.is_some() => ("snapshot", hold.dir.display().to_string()),
-            Some(hold) if hold.is_exact => ("aof", hold.dir.display().to_string()),
-            Some(hold) => ("interrupted-aof", hold.dir.display().to_string()),
+            Some(files) if files.snapshot_s.is_some() => {
+                ("snapshot", files.dir.display().to_string())
+            }
+            Some(files) if files.is_exact => ("aof", files.dir.display().to_string()),
+            Some(files) => ("interrupted-aof", files.dir.display().to_string()),
         };
-        let as_of_s = it.hold.as_ref().and_then(|hold| hold.snapshot_s).unwrap_or(it.began_s());
+        let as_of_s = it.files.as_ref().and_then(|files| files.snapshot_s).unwrap_or(it.began_s());
 
         reply.map(15);
         put_numbers(
@@ -340,9 +342,9 @@ fn forget(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if deletions.find(id).ok_or(UNKNOWN)?.is_busy() {
         return Err(BUSY);
     }
-    let hold = deletions.take_hold(id).ok_or(NO_FILES)?;
+    let files = deletions.take_files(id).ok_or(NO_FILES)?;
     drop(deletions);
-    cx.engine.host.release_files(&hold);
+    cx.engine.host.remove_recovery_files(&files);
     cx.reply().ok();
     Ok(())
 }
@@ -365,7 +367,7 @@ fn begin(cx: &mut Context<'_>, id: u64, is_preview: bool) -> Result {
         return Err(BUSY);
     }
     let deletion = deletions.find(id).ok_or(UNKNOWN)?;
-    deletion.hold.as_ref().ok_or(NO_FILES)?;
+    deletion.files.as_ref().ok_or(NO_FILES)?;
     let before = deletion.job.replace(Job { is_preview, ..Job::default() });
     let deletion = deletion.clone();
     drop(deletions);

@@ -324,7 +324,7 @@ fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
 /// Implements SCRIPT KILL and FUNCTION KILL. First waits until the running commands have ended or a
 /// script is busy.
 pub(super) fn kill_busy(cx: &mut Context<'_>, kind: Kind) -> HandlerResult {
-    let must_wait = cx.held.is_none() && !cx.engine.scripts.is_busy();
+    let must_wait = cx.outer_locks.is_none() && !cx.engine.scripts.is_busy();
     if must_wait {
         drop(admit::command(cx, Scope::Exclusive)?);
     }

@@ -55,7 +55,7 @@ pub const COMMANDS: &[SessionRow] = &[
 
 fn time(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // In a script or transaction, time stands still.
-    if cx.held.is_none() {
+    if cx.outer_locks.is_none() {
         cx.worker.read_clock(cx.engine);
     }
     let us = cx.worker.now.unix_us;
@@ -91,7 +91,7 @@ fn lolwut(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn monitor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if cx.session.multi.is_some() || cx.held.is_some() {
+    if cx.session.multi.is_some() || cx.outer_locks.is_some() {
         return Err(ReplyError::fixed("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
     crate::actions::monitor::start(cx.engine, cx.session);
@@ -152,7 +152,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     };
     let order = Order { save, now, force, safe, failover };
 
-    if cx.held.is_none() {
+    if cx.outer_locks.is_none() {
         // The shutdown waits for all running commands, and must not count itself.
         cx.worker.runner.leave();
     }

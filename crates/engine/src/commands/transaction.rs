@@ -352,7 +352,7 @@ fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>, watches: &[Watch]) -> bo
         })
 }
 
-/// Runs one queued command. A session command borrows the locks through `cx.held`.
+/// Runs one queued command. A session command borrows the locks through `cx.outer_locks`.
 fn run_one(
     cx: &mut Context<'_>,
     mut locked: Locked<'static>,
@@ -377,10 +377,10 @@ fn run_one(
             drop(run::run_for_client(cx, &mut locked, Call { row, args, keys, may_block: false }));
         }
         Run::Server => {
-            cx.held = Some(locked);
+            cx.outer_locks = Some(locked);
             let result = handler::run_nested(cx, row, args);
             // Only this function takes the locks back.
-            locked = cx.held.take().unwrap_or_else(|| cx.engine.shards.lock_none());
+            locked = cx.outer_locks.take().unwrap_or_else(|| cx.engine.shards.lock_none());
             if let Err(error) = result {
                 run::fail(cx, row, &error);
             }

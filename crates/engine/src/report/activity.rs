@@ -24,7 +24,7 @@ pub(super) fn clients(server: &Observed, out: &mut Report) {
     let now = server.now.steady_ms;
     let (reason, until_ms) = engine.pauses.reason();
     let (kind, reason) = match engine.pause(now) {
-        Pause::Off if engine.migrations.hold_slots() => ("write", "slot_migration_in_progress"),
+        Pause::Off if engine.migrations.pauses_slots() => ("write", "slot_migration_in_progress"),
         Pause::Off => ("none", "none"),
         Pause::Write => ("write", reason),
         Pause::All => ("all", reason),

@@ -49,7 +49,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
     }
 
     let deletions = engine.diagnostics.deletions.lock();
-    if let Some(oldest) = deletions.all().iter().find(|deletion| deletion.hold.is_some()) {
+    if let Some(oldest) = deletions.all().iter().find(|deletion| deletion.files.is_some()) {
         fields!(out, RECOVERABLE_SINCE_TIME: oldest.began_s());
     }
     drop(deletions);

@@ -77,7 +77,7 @@ impl Applier {
     pub fn run(&mut self, _batch: &BatchLock<'_>, bytes: &mut [u8], now: Now) -> (Processed, bool) {
         self.worker.begin_iteration(self.engine, now);
         let Self { engine, worker, session, parser, out, parallel } = self;
-        let cx = &mut Context { engine, worker, session, out, held: None };
+        let cx = &mut Context { engine, worker, session, out, outer_locks: None };
         let done = parallel.process(cx, parser, bytes);
 
         // The primary gets no replies.

@@ -109,7 +109,7 @@ pub fn process(
     out: &mut Output,
 ) -> Processed {
     worker.work.writer = session.id();
-    let cx = &mut Context { engine, worker, session, out, held: None };
+    let cx = &mut Context { engine, worker, session, out, outer_locks: None };
     let mut result = Processed::default();
 
     loop {

@@ -144,7 +144,7 @@ pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
         engine.replicas.remove(session.id());
         engine.log.unpin(session.id());
         // Writers may have waited for this replica.
-        group::wake_loops(engine, group::Wake::Holders);
+        group::wake_loops(engine, group::Wake::Waiting);
     }
     monitor::stop(engine, session);
     engine.clients.remove(session.id());

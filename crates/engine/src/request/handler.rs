@@ -155,7 +155,7 @@ pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Ha
     let is_report = cx.out.end().saturating_sub(start) > REPORT_BYTES
         && !row.spec.flags.contains(Flags::RUNS_SCRIPT)
         && row.spec.special != Special::Exec;
-    let is_too_much = is_report && cx.held.is_some() && !token::has_room(0);
+    let is_too_much = is_report && cx.outer_locks.is_some() && !token::has_room(0);
     let result = if is_too_much { Err(OVER_BUDGET.into()) } else { result };
     match result {
         Ok(()) => {

@@ -28,12 +28,12 @@ pub(crate) fn element<'a>(row: &Row, args: &[&'a [u8]], key: Key<'a>) -> Option<
     args.get(at).filter(|_| at > 0).map(|element| (key, *element))
 }
 
-/// The key hash of the small command at the start of `bytes`. `room` is scratch space for its
+/// The key hash of the small command at the start of `bytes`. `buffer` is scratch space for its
 /// arguments.
-pub fn first_key(engine: &Engine, bytes: &[u8], room: &mut Vec<ArgRange>) -> Option<u64> {
-    room.clear();
-    short_command(bytes, 0, room)?;
-    let [name, key, ..] = room[..] else { return None };
+pub fn first_key(engine: &Engine, bytes: &[u8], buffer: &mut Vec<ArgRange>) -> Option<u64> {
+    buffer.clear();
+    short_command(bytes, 0, buffer)?;
+    let [name, key, ..] = buffer[..] else { return None };
     let row = engine.registry.find(name.of(bytes))?;
     row.one_key.then(|| Key::new(key.of(bytes)).hash)
 }

@@ -72,7 +72,7 @@ impl Replay {
     pub fn run(&mut self, bytes: &mut [u8]) -> Result<(), Refusal> {
         self.worker.replay_outcome = Default::default();
         let Self { engine, worker, session, parser, out, parallel } = self;
-        let cx = &mut Context { engine, worker, session, out, held: None };
+        let cx = &mut Context { engine, worker, session, out, outer_locks: None };
         let done = parallel.process(cx, parser, bytes);
 
         let at = self.worker.replay_outcome.count;
@@ -99,7 +99,7 @@ impl Replay {
     /// Runs the source of a function library without storing it. Fails as FUNCTION LOAD would.
     pub fn check_library(&mut self, source: &[u8]) -> Result<(), ReplyError> {
         let Self { engine, worker, session, out, .. } = self;
-        let cx = &mut Context { engine, worker, session, out, held: None };
+        let cx = &mut Context { engine, worker, session, out, outer_locks: None };
         local::with(cx, |local, _| local.load(source).map(drop))
     }
 

@@ -96,8 +96,8 @@ pub(crate) fn admit(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Verdict 
         {
             return Verdict::RunQuery { _permit };
         }
-    } else if !services.hold(|| services.is_building() && is_unready(), waker)
-        && !services.hold(|| services.is_behind.load(SeqCst) && adds_work(), waker)
+    } else if !services.postpone_if(|| services.is_building() && is_unready(), waker)
+        && !services.postpone_if(|| services.is_behind.load(SeqCst) && adds_work(), waker)
     {
         return Verdict::Run;
     }

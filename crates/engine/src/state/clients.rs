@@ -142,7 +142,7 @@ pub struct ClientInfo {
     /// Bytes in the query buffer.
     pub query_bytes: AtomicU64,
     /// Free capacity of the query buffer.
-    pub query_room: AtomicU64,
+    pub query_spare: AtomicU64,
     /// Bytes of queued commands.
     pub multi_bytes: AtomicU64,
     /// Bytes of pending output.
@@ -285,7 +285,7 @@ impl ClientInfo {
             redirect: AtomicI64::new(-1),
             last_row: AtomicU16::new(0),
             query_bytes: AtomicU64::new(0),
-            query_room: AtomicU64::new(0),
+            query_spare: AtomicU64::new(0),
             multi_bytes: AtomicU64::new(0),
             output_bytes: AtomicU64::new(0),
             memory: AtomicU64::new(0),

@@ -10,7 +10,7 @@ use ochre_families::dump::Form;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
 use ochre_resp::{Protocol, Reply};
 
-use crate::state::migrations::Hold;
+use crate::state::migrations::KeyPause;
 
 /// Credentials for the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) struct Migration {
     pub(crate) copy: bool,
     pub(crate) replace: bool,
     pub(crate) left: VecDeque<Pending>,
-    pub(crate) hold: Hold,
+    pub(crate) pause: KeyPause,
     /// Number of rounds during which a key changed.
     pub(crate) tries: u32,
     /// The payload format.

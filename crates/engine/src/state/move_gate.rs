@@ -1,8 +1,8 @@
 //! Lets moves of slots and queries of the whole cluster take turns.
 //!
-//! A **move** is one MIGRATE, one SETSLOT or one hand-over. A query's **hold** delays further moves, and
-//! waits for the running ones. A waiting move goes before new holds, so neither side starves. A hold
-//! lapses after [`HOLD_MS`]. Its query notices a later move by [`MoveGate::moves`].
+//! A **move** is one MIGRATE, one SETSLOT or one hand-over. A query's **freeze** delays further moves, and
+//! waits for the running ones. A waiting move goes before new freezes, so neither side starves. A freeze
+//! lapses after [`FREEZE_MS`]. Its query notices a later move by [`MoveGate::moves`].
 //!
 //! Nobody waits here: callers try again. The mutex is a leaf lock.
 
@@ -11,20 +11,20 @@ use std::collections::BTreeMap;
 use ochre_base::clock::Millis;
 use ochre_os::sync::Mutex;
 
-/// The longest time for which a hold delays a move.
-pub const HOLD_MS: Millis = 2000;
+/// The longest time for which a freeze delays a move.
+pub const FREEZE_MS: Millis = 2000;
 /// The time after its last attempt in which a move counts as waiting. It is longer than the deadline of
 /// [`super::wait::CLUSTER_QUERY`], so a move that keeps trying keeps its place.
 const WAITING_MS: Millis = 250;
 
-/// The holds and moves of one node.
+/// The freezes and moves of one node.
 #[derive(Debug, Default)]
 pub struct MoveGate(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The steady time at which each client's hold lapses.
-    holds: BTreeMap<u64, Millis>,
+    /// The steady time at which each client's freeze lapses.
+    freezes: BTreeMap<u64, Millis>,
     move_waits_until: Millis,
     running: usize,
     begun: u64,
@@ -41,11 +41,11 @@ impl Drop for Moving<'_> {
 }
 
 impl MoveGate {
-    /// Begins a move, unless a query holds it back.
+    /// Begins a move, unless a query has frozen moves.
     pub fn try_move(&self, now_ms: Millis) -> Option<Moving<'_>> {
         let mut state = self.0.lock();
-        state.holds.retain(|_, until| now_ms < *until);
-        if !state.holds.is_empty() {
+        state.freezes.retain(|_, until| now_ms < *until);
+        if !state.freezes.is_empty() {
             state.move_waits_until = now_ms + WAITING_MS;
             return None;
         }
@@ -56,18 +56,18 @@ impl MoveGate {
         Some(Moving(self))
     }
 
-    /// Begins or renews a client's hold. Returns whether it has one, and no move runs.
-    pub(crate) fn try_hold(&self, client: u64, now_ms: Millis) -> bool {
+    /// Begins or renews a client's freeze. Returns whether it has one, and no move runs.
+    pub(crate) fn try_freeze(&self, client: u64, now_ms: Millis) -> bool {
         let mut state = self.0.lock();
         if now_ms >= state.move_waits_until {
-            state.holds.insert(client, now_ms + HOLD_MS);
+            state.freezes.insert(client, now_ms + FREEZE_MS);
         }
-        state.running == 0 && state.holds.contains_key(&client)
+        state.running == 0 && state.freezes.contains_key(&client)
     }
 
-    /// Ends a client's hold. Returns whether it had one.
+    /// Ends a client's freeze. Returns whether it had one.
     pub(crate) fn release(&self, client: u64) -> bool {
-        self.0.lock().holds.remove(&client).is_some()
+        self.0.lock().freezes.remove(&client).is_some()
     }
 
     /// Number of the moves that have begun.
@@ -78,14 +78,14 @@ impl MoveGate {
 
 #[cfg(test)]
 #[test]
-fn holds_and_moves_take_turns() {
+fn freezes_and_moves_take_turns() {
     let gate = MoveGate::default();
-    assert!(gate.try_hold(1, 0) && gate.try_move(0).is_none());
-    assert!(gate.try_hold(1, 1) && !gate.try_hold(2, 1));
+    assert!(gate.try_freeze(1, 0) && gate.try_move(0).is_none());
+    assert!(gate.try_freeze(1, 1) && !gate.try_freeze(2, 1));
 
-    let moving = gate.try_move(HOLD_MS).expect("the hold has lapsed");
-    assert!(!gate.try_hold(2, HOLD_MS) && gate.try_move(HOLD_MS).is_none());
+    let moving = gate.try_move(FREEZE_MS).expect("the freeze has lapsed");
+    assert!(!gate.try_freeze(2, FREEZE_MS) && gate.try_move(FREEZE_MS).is_none());
     drop(moving);
-    assert!(gate.try_hold(2, HOLD_MS));
-    assert!(gate.release(2) && gate.try_move(HOLD_MS).is_some());
+    assert!(gate.try_freeze(2, FREEZE_MS));
+    assert!(gate.release(2) && gate.try_move(FREEZE_MS).is_some());
 }

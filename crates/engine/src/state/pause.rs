@@ -1,6 +1,6 @@
-//! CLIENT PAUSE, and the holds on writes during a failover or shutdown.
+//! CLIENT PAUSE, and the pauses of writes during a failover or shutdown.
 //!
-//! Each reason has its own bit in one atomic word. So CLIENT UNPAUSE cannot end a failover's hold,
+//! Each reason has its own bit in one atomic word. So CLIENT UNPAUSE cannot end a failover's pause,
 //! and the gate needs one load to see that nothing is paused.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
@@ -23,7 +23,7 @@ const BY_CLIENT: u32 = Pause::Write as u32 | Pause::All as u32;
 
 /// An operation that pauses writes until it ends.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Holder {
+pub(crate) enum PauseCause {
     Failover = 4,
     Shutdown = 8,
     ClusterFailover = 16,
@@ -35,7 +35,7 @@ pub struct Pauses {
     bits: AtomicU32,
     until_ms: AtomicI64,
     /// End of a cluster failover's write pause, in steady milliseconds.
-    pub(crate) held_until_ms: AtomicI64,
+    pub(crate) cluster_failover_ends_ms: AtomicI64,
 }
 
 impl Pauses {
@@ -54,20 +54,21 @@ impl Pauses {
     }
 
     /// Whether a failover or shutdown has paused writes.
-    pub fn holds_writes(&self) -> bool {
+    pub fn has_paused_writes(&self) -> bool {
         self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
     }
 
     /// The pause's reason as INFO shows it, and its end in steady milliseconds; 0 without a
     /// deadline.
     pub(crate) fn reason(&self) -> (&'static str, i64) {
-        let holds = |holder: Holder| self.bits.load(Ordering::Acquire) & holder as u32 != 0;
-        if holds(Holder::Shutdown) {
+        let is_paused_by =
+            |cause: PauseCause| self.bits.load(Ordering::Acquire) & cause as u32 != 0;
+        if is_paused_by(PauseCause::Shutdown) {
             ("shutdown_in_progress", 0)
-        } else if holds(Holder::Failover) {
+        } else if is_paused_by(PauseCause::Failover) {
             ("failover_in_progress", 0)
-        } else if holds(Holder::ClusterFailover) {
-            ("failover_in_progress", self.held_until_ms.load(Ordering::Relaxed))
+        } else if is_paused_by(PauseCause::ClusterFailover) {
+            ("failover_in_progress", self.cluster_failover_ends_ms.load(Ordering::Relaxed))
         } else {
             ("client_pause", self.until_ms())
         }
@@ -79,7 +80,7 @@ impl Pauses {
         let bits = self.bits.load(Ordering::Acquire);
         if bits & BY_CLIENT != 0 && now_ms < self.until_ms() {
             &wait::CLIENT_PAUSE
-        } else if bits & Holder::Shutdown as u32 != 0 {
+        } else if bits & PauseCause::Shutdown as u32 != 0 {
             &wait::SHUTDOWN
         } else {
             &wait::FAILOVER
@@ -98,11 +99,11 @@ impl Pauses {
             .update(Ordering::AcqRel, Ordering::Acquire, |bits| bits & !BY_CLIENT | pause as u32);
     }
 
-    pub(crate) fn hold_writes(&self, holder: Holder, on: bool) {
+    pub(crate) fn pause_writes(&self, cause: PauseCause, on: bool) {
         if on {
-            self.bits.fetch_or(holder as u32, Ordering::AcqRel)
+            self.bits.fetch_or(cause as u32, Ordering::AcqRel)
         } else {
-            self.bits.fetch_and(!(holder as u32), Ordering::AcqRel)
+            self.bits.fetch_and(!(cause as u32), Ordering::AcqRel)
         };
     }
 }
@@ -114,13 +115,13 @@ mod tests {
     #[test]
     fn ending_one_pause_leaves_other_write_pauses_in_force() {
         let pauses = Pauses::default();
-        pauses.hold_writes(Holder::Failover, true);
+        pauses.pause_writes(PauseCause::Failover, true);
         pauses.set(Pause::All, 10);
         assert_eq!((pauses.at(9), pauses.at(10)), (Pause::All, Pause::Write));
         pauses.set(Pause::Off, 0);
-        pauses.hold_writes(Holder::Shutdown, false);
+        pauses.pause_writes(PauseCause::Shutdown, false);
         assert_eq!(pauses.at(9), Pause::Write);
-        pauses.hold_writes(Holder::Failover, false);
+        pauses.pause_writes(PauseCause::Failover, false);
         assert_eq!(pauses.at(9), Pause::Off);
     }
 }

@@ -108,7 +108,7 @@ impl Services {
         is_ready: impl FnOnce() -> bool,
         waker: impl Fn() -> Waker,
     ) -> Option<Permit<'_>> {
-        if self.hold(|| !is_ready(), &waker) {
+        if self.postpone_if(|| !is_ready(), &waker) {
             return None;
         }
         let mut state = self.state.lock();
@@ -122,7 +122,7 @@ impl Services {
 
     /// Makes a client wait for the background threads if `must_wait` is true. Returns whether the
     /// waker was registered. Without a background thread, the command does the work itself.
-    pub(crate) fn hold(
+    pub(crate) fn postpone_if(
         &self,
         must_wait: impl FnOnce() -> bool,
         waker: impl FnOnce() -> Waker,

@@ -13,7 +13,7 @@ use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
 use ochre_config::snapshot::LogLevel;
 use ochre_config::{Id, Settings};
-use ochre_observe::deletions::{Deletion, Hold};
+use ochre_observe::deletions::{Deletion, RecoveryFiles};
 use ochre_os::thread;
 use ochre_resp::parse::Value;
 
@@ -153,11 +153,11 @@ impl Storage for NoProcess {
         None
     }
 
-    fn hold_files(&self, _: &Settings, _: &Deletion) -> Option<Hold> {
+    fn keep_recovery_files(&self, _: &Settings, _: &Deletion) -> Option<RecoveryFiles> {
         None
     }
 
-    fn release_files(&self, _: &Hold) {}
+    fn remove_recovery_files(&self, _: &RecoveryFiles) {}
 
     fn undo(
         &self,

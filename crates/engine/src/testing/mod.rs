@@ -145,7 +145,7 @@ impl Bench {
         let Client { session, output: out, is_closed, .. } = self.clients.get_mut(&id).unwrap();
         let worker = self.loops.get_mut(&session.info.recipient.event_loop()).unwrap();
         if !*is_closed {
-            act(&mut Context { engine: self.engine, worker, session, out, held: None });
+            act(&mut Context { engine: self.engine, worker, session, out, outer_locks: None });
         }
     }
 

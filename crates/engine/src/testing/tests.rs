@@ -19,7 +19,10 @@ fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
                     std::hint::spin_loop();
                 }
                 assert!(failover::abort(engine));
-                assert!(!engine.primary_link.is_on() && !engine.pauses.holds_writes(), "{round}");
+                assert!(
+                    !engine.primary_link.is_on() && !engine.pauses.has_paused_writes(),
+                    "{round}"
+                );
             }
         });
         while !client.is_finished() {

@@ -81,8 +81,8 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
 fn getbit(ctx: &mut Ctx<'_>) -> Result {
     let at = bit_offset(ctx, ctx.args[2])?;
     let key = ctx.key(1);
-    let mut room = TextBuffer::default();
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
+    let mut buffer = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut buffer));
     ctx.reply.integer(i64::from(bitmap::bit(text, at)));
     Ok(())
 }
@@ -139,8 +139,8 @@ fn bitcount(ctx: &mut Ctx<'_>) -> Result {
     }
     let part = Part::parse(ctx.args, 2)?;
     let key = ctx.key(1);
-    let mut room = TextBuffer::default();
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
+    let mut buffer = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut buffer));
     // Reversed negative bounds may both clamp to the start of the string. BITPOS searches there,
     // but BITCOUNT does not.
     let crossed = part.start < 0 && part.end < 0 && part.start > part.end;
@@ -168,8 +168,8 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     };
 
-    let mut room = TextBuffer::default();
-    let text = text.bytes(&mut room);
+    let mut buffer = TextBuffer::default();
+    let text = text.bytes(&mut buffer);
     let found = match part.bits(text.len()) {
         None => None,
         Some(bits) => {

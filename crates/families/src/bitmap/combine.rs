@@ -96,9 +96,9 @@ fn combine(data: &Data<'_>, operation: Operation, sources: &[Key<'_>]) -> Result
         let entry_ref = data.db_of(*source).find(*source);
         texts.push(entry_ref.map(|entry_ref| data.text_at(*source, entry_ref)).transpose()?);
     }
-    let mut rooms: SmallVec<[_; 8]> = SmallVec::from_elem(TextBuffer::default(), texts.len());
+    let mut buffers: SmallVec<[_; 8]> = SmallVec::from_elem(TextBuffer::default(), texts.len());
     let mut slices: SmallVec<[&[u8]; 8]> = SmallVec::new();
-    for (text, room) in texts.iter().zip(&mut rooms) {
+    for (text, room) in texts.iter().zip(&mut buffers) {
         slices.push(text.map_or(&[][..], |text| text.bytes(room)));
         token::check()?;
     }

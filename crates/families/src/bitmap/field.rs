@@ -176,8 +176,8 @@ fn bitfield_ro(ctx: &mut Ctx<'_>) -> Result {
 
 fn read(ctx: &mut Ctx<'_>, operations: &[Operation]) -> Result {
     let key = ctx.key(1);
-    let mut room = TextBuffer::default();
-    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut room));
+    let mut buffer = TextBuffer::default();
+    let text = ctx.data.text(key)?.map_or(&[][..], |text| text.bytes(&mut buffer));
     ctx.reply.array(operations.len());
     for operation in operations {
         ctx.reply.integer(operation.field.read(text, operation.offset));

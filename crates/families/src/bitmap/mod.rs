@@ -88,8 +88,8 @@ pub(crate) fn with_bytes_mut<R>(
         return Ok(change(small));
     }
 
-    let mut room = TextBuffer::default();
-    let old = data.text_at(key, entry_ref)?.bytes(&mut room);
+    let mut buffer = TextBuffer::default();
+    let old = data.text_at(key, entry_ref)?.bytes(&mut buffer);
     let old: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
     Ok(make(data, key, Some(entry_ref), &old, len, change))
 }

@@ -343,10 +343,10 @@ fn write_all(ctx: &mut Ctx<'_>, fields: usize, number: i64) {
 
 /// Logs an HPEXPIREAT for `fields`.
 pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: Millis, fields: &[&[u8]]) {
-    let mut at_room = [0; I64_TEXT_MAX];
-    let mut count_room = [0; I64_TEXT_MAX];
-    let at = format_i64(at, &mut at_room);
-    let count = format_i64(fields.len() as i64, &mut count_room);
+    let mut at_buffer = [0; I64_TEXT_MAX];
+    let mut count_buffer = [0; I64_TEXT_MAX];
+    let at = format_i64(at, &mut at_buffer);
+    let count = format_i64(fields.len() as i64, &mut count_buffer);
     let mut effect: Names<'_> = SmallVec::new();
     effect.extend_from_slice(&[b"HPEXPIREAT", key.name, at, b"FIELDS", count]);
     effect.extend_from_slice(fields);
@@ -355,8 +355,8 @@ pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: Millis, fields: 
 
 /// Logs that fields no longer expire.
 pub(super) fn log_persist(data: &mut Data<'_>, key: Key<'_>, fields: &[&[u8]]) {
-    let mut count_room = [0; I64_TEXT_MAX];
-    let count = format_i64(fields.len() as i64, &mut count_room);
+    let mut count_buffer = [0; I64_TEXT_MAX];
+    let count = format_i64(fields.len() as i64, &mut count_buffer);
     let mut effect: Names<'_> = SmallVec::new();
     effect.extend_from_slice(&[b"HPERSIST", key.name, b"FIELDS", count]);
     effect.extend_from_slice(fields);

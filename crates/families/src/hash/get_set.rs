@@ -387,8 +387,8 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
         ctx.data.log_expired_fields(key, &expired);
     }
 
-    let mut count_room = [0; I64_TEXT_MAX];
-    let count = format_i64((pairs.len() / 2) as i64, &mut count_room);
+    let mut count_buffer = [0; I64_TEXT_MAX];
+    let count = format_i64((pairs.len() / 2) as i64, &mut count_buffer);
     let mut effect: Names<'_> = SmallVec::new();
     effect.extend_from_slice(&[b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", count]);
     effect.extend_from_slice(pairs);

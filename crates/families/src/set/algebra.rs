@@ -417,10 +417,10 @@ fn estimate_union(sets: &Sources<'_>) -> u64 {
     if hyperloglog::make_dense(&mut log).is_err() {
         return 0;
     }
-    let mut room = [0; 20];
+    let mut buffer = [0; 20];
     for set in sets.iter().flatten() {
         for entry in members(*set) {
-            hyperloglog::add_dense(&mut log, entry.text(&mut room));
+            hyperloglog::add_dense(&mut log, entry.text(&mut buffer));
         }
     }
     hyperloglog::count(&log).unwrap_or(0)

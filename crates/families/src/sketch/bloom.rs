@@ -486,8 +486,8 @@ fn debug(ctx: &mut Ctx<'_>) -> Result {
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let mut lines = vec![format!("size:{}", bloom.items())];
     lines.extend(bloom.layers().map(|layer| {
-        let mut room = [0; F64_TEXT_MAX];
-        let error = String::from_utf8_lossy(format_f64(layer.error, &mut room)).into_owned();
+        let mut buffer = [0; F64_TEXT_MAX];
+        let error = String::from_utf8_lossy(format_f64(layer.error, &mut buffer)).into_owned();
         format!(
             "bytes:{} bits:{} hashes:{} hashwidth:64 capacity:{} size:{} ratio:{error}",
             layer.bits / 8,

@@ -142,8 +142,8 @@ fn overwrite(
         return Ok(());
     }
 
-    let mut room = TextBuffer::default();
-    let old = ctx.data.text_at(key, entry_ref)?.bytes(&mut room);
+    let mut buffer = TextBuffer::default();
+    let old = ctx.data.text_at(key, entry_ref)?.bytes(&mut buffer);
     let len = old.len().max(end);
     if len <= INLINE_STRING_MAX {
         let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);

@@ -131,7 +131,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
 
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
-    let mut room = [0; I64_TEXT_MAX];
+    let mut buffer = [0; I64_TEXT_MAX];
     let old = match entry_ref {
         None => 0,
         Some(entry_ref) => {
@@ -148,7 +148,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
 
     if applies {
         let change = Change { key, entry_ref, event: "incrby", options, expiry };
-        change.store(ctx, NewValue::Int(new), format_i64(new, &mut room));
+        change.store(ctx, NewValue::Int(new), format_i64(new, &mut buffer));
     }
 
     ctx.reply.array(2);
@@ -255,8 +255,8 @@ impl Change<'_, '_> {
 
         if let Some(at) = given {
             ctx.data.notify(key, Class::Generic, "expire");
-            let mut room = [0; I64_TEXT_MAX];
-            let at = format_i64(at, &mut room);
+            let mut buffer = [0; I64_TEXT_MAX];
+            let at = format_i64(at, &mut buffer);
             ctx.data.effect([b"SET", key.name, text, b"PXAT", at].into_iter());
         } else if persists {
             if had.is_some() {

@@ -89,8 +89,8 @@ fn lcs(ctx: &mut Ctx<'_>) -> Result {
 fn operand(ctx: &mut Ctx<'_>, at: usize) -> Result<Vec<u8>> {
     let key = ctx.key(at);
     let text = ctx.data.text(key).map_err(|_| NOT_STRINGS)?;
-    let mut room = TextBuffer::default();
-    Ok(text.unwrap_or(Text::Bytes(b"")).bytes(&mut room).to_vec())
+    let mut buffer = TextBuffer::default();
+    Ok(text.unwrap_or(Text::Bytes(b"")).bytes(&mut buffer).to_vec())
 }
 
 fn reply_runs(ctx: &mut Ctx<'_>, options: &Options, runs: &[Run], total: u32) {

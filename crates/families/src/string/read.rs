@@ -90,8 +90,8 @@ fn getrange(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.bulk("");
         return Ok(());
     };
-    let mut room = TextBuffer::default();
-    let text = text.bytes(&mut room);
+    let mut buffer = TextBuffer::default();
+    let text = text.bytes(&mut buffer);
     ctx.reply.bulk(&text[part(text.len(), start, end)]);
     Ok(())
 }
@@ -142,8 +142,8 @@ fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<
         Some(at) => {
             ctx.data.db_mut(key).set_expiry(entry_ref, Some(at));
             ctx.data.changed(key, Class::Generic, "expire");
-            let mut room = [0; I64_TEXT_MAX];
-            let at = format_i64(at, &mut room);
+            let mut buffer = [0; I64_TEXT_MAX];
+            let at = format_i64(at, &mut buffer);
             ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
         }
         None if persist && ctx.data.expiry_at(key, entry_ref).is_some() => {

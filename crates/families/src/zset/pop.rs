@@ -301,8 +301,8 @@ fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     ctx.reply.bulk(key.name);
     ctx.reply.array(taken);
     pop(ctx, key, request.end, taken, Form::Pairs)?;
-    let mut room = [0; I64_TEXT_MAX];
-    let count = format_i64(taken as i64, &mut room);
+    let mut buffer = [0; I64_TEXT_MAX];
+    let count = format_i64(taken as i64, &mut buffer);
     let command = request.end.command().as_bytes();
     ctx.data.effect([command, key.name, count].into_iter());
     Ok(true)

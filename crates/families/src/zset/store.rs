@@ -63,11 +63,11 @@ fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
         entries[..=longest].rotate_right(1);
     }
 
-    let mut room = [0; F64_TEXT_MAX];
+    let mut buffer = [0; F64_TEXT_MAX];
     for some in entries.chunks(LOGGED_AT_ONCE) {
         let mut words = vec![b"ZADD".to_vec(), target.name.to_vec()];
         for entry in some {
-            words.extend([format_f64(entry.score, &mut room).to_vec(), entry.member.to_vec()]);
+            words.extend([format_f64(entry.score, &mut buffer).to_vec(), entry.member.to_vec()]);
         }
         ctx.data.effect(words.iter());
     }

@@ -28,7 +28,7 @@
 //! Costs: the cut is O(shards x databases). The first change to an entry copies at most one small
 //! value; a change to an open collection copies one element. Extra memory holds captured data until
 //! the sink takes it, and the pre-images of open collections. The snapshot thread holds a lock only
-//! to copy memory; [`Holds`] measures for how long.
+//! to copy memory; [`LockTimes`] measures for how long.
 
 mod open;
 
@@ -131,7 +131,7 @@ pub const LONG_NS: u64 = 50_000;
 
 /// Lock hold statistics of the snapshot thread.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Holds {
+pub struct LockTimes {
     /// Number of lock acquisitions.
     pub count: u64,
     /// Longest lock hold time, in nanoseconds.
@@ -163,7 +163,7 @@ struct Turn<'a> {
     clock_ns: &'a dyn Fn() -> u64,
     /// Callback that runs between lock acquisitions, with no lock held.
     between: &'a mut dyn FnMut(),
-    holds: Holds,
+    holds: LockTimes,
 }
 
 impl Turn<'_> {
@@ -190,8 +190,8 @@ impl Walker {
         shards: &Shards,
         clock_ns: &dyn Fn() -> u64,
         mut between: impl FnMut(),
-    ) -> Holds {
-        let holds = Holds::default();
+    ) -> LockTimes {
+        let holds = LockTimes::default();
         let mut turn = Turn { shards, clock_ns, between: &mut between, holds };
         // One database after another, so that a file has few sections.
         for &db in &*self.dbs {

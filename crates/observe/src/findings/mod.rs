@@ -259,15 +259,15 @@ fn mass_deletion(evidence: &Evidence<'_>) -> Option<Advice> {
         // `keys` are those that are left, so a ninth of them is a tenth of all.
         (deletion.verb != Verb::Del || deletion.keys as f64 * 9.0 >= keys)
             && !deletion.is_restored()
-            && (deletion.hold.is_some() || evidence.unix_s - deletion.last_s < HOUR_S)
+            && (deletion.files.is_some() || evidence.unix_s - deletion.last_s < HOUR_S)
     };
     let deletion =
         evidence.deletions.iter().filter(matters).max_by_key(|deletion| deletion.keys)?;
 
     let ago = duration((evidence.unix_s - deletion.last_s).max(1) as f64);
     let who = &deletion.who;
-    let (severity, detail) = match &deletion.hold {
-        Some(hold) if hold.snapshot_s.is_none() => (
+    let (severity, detail) = match &deletion.files {
+        Some(files) if files.snapshot_s.is_none() => (
             Action,
             phrase!(
                 "{0} ago, by user {1} from {2}. They can still be restored.",

@@ -1,7 +1,7 @@
 //! Each rule must fire for its fault, and stay silent just short of it.
 
 use super::*;
-use crate::deletions::{Hold, Job};
+use crate::deletions::{Job, RecoveryFiles};
 use crate::{fields, parts};
 
 const NOW: i64 = 7200;
@@ -69,9 +69,9 @@ fn a_healthy_server_has_no_finding() {
 #[test]
 fn a_flush_or_a_large_deletion_is_reported_until_it_is_restored() {
     let of = |verb, keys, job| {
-        let hold = Some(Hold { dir: "x".into(), snapshot_s: None, is_exact: true });
+        let files = Some(RecoveryFiles { dir: "x".into(), snapshot_s: None, is_exact: true });
         let deletion =
-            Deletion { verb, keys, job, hold, example: "k".into(), ..Deletion::default() };
+            Deletion { verb, keys, job, files, example: "k".into(), ..Deletion::default() };
         titles(|it| it.deletions.push(deletion))
     };
     assert_eq!(of(Verb::FlushDb, 5, None), "FLUSHDB removed 5 keys from db 0");

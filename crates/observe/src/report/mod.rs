@@ -185,8 +185,8 @@ impl Report {
 
                 // Most fields are numbers with a fixed name, and need neither `fmt` nor the check below.
                 if let (Cow::Borrowed(_), Value::Int(number)) = (name, value) {
-                    let mut room = [0; I64_TEXT_MAX];
-                    out.extend(format_i64(*number, &mut room).iter().copied().map(char::from));
+                    let mut buffer = [0; I64_TEXT_MAX];
+                    out.extend(format_i64(*number, &mut buffer).iter().copied().map(char::from));
                     out.push_str("\r\n");
                     continue;
                 }

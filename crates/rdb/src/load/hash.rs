@@ -185,11 +185,11 @@ impl<'a> Builder<'a> {
             self.grow()?;
         }
 
-        let mut name_room = [0; 20];
-        let mut value_room = [0; 20];
-        let text = name.text(&mut name_room);
+        let mut name_buffer = [0; 20];
+        let mut value_buffer = [0; 20];
+        let text = name.text(&mut name_buffer);
         if let Some(hash) = &mut self.large {
-            if !hash.set(self.limits, text, value.text(&mut value_room), 0) {
+            if !hash.set(self.limits, text, value.text(&mut value_buffer), 0) {
                 return Err(TWICE);
             }
             if expiry > 0 {

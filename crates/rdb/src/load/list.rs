@@ -39,9 +39,9 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
 }
 
 fn push_all(list: &mut List, page: PageLimit, elements: Elements<'_>) -> Result<()> {
-    let mut room = [0; 20];
+    let mut buffer = [0; 20];
     for element in elements {
-        list.push_back(page, element?.text(&mut room));
+        list.push_back(page, element?.text(&mut buffer));
     }
     Ok(())
 }

@@ -38,15 +38,15 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
 fn packed(bytes: &[u8], is_ziplist: bool, limits: &Limits) -> Result<Zset> {
     let mut zset = Zset::new();
     let mut elements = elements(bytes, is_ziplist)?;
-    let mut room = [0; 20];
-    let mut score_room = [0; 20];
+    let mut buffer = [0; 20];
+    let mut score_buffer = [0; 20];
     while let Some(member) = elements.next() {
         let member = member?;
         let score = match elements.next().ok_or(LoadError::Corrupt("pairs"))?? {
             Entry::Int(n) => n as f64,
-            text @ Entry::Str(_) => parse_f64(text.text(&mut score_room)).ok_or(BAD_SCORE)?,
+            text @ Entry::Str(_) => parse_f64(text.text(&mut score_buffer)).ok_or(BAD_SCORE)?,
         };
-        add(&mut zset, member.text(&mut room), score, limits)?;
+        add(&mut zset, member.text(&mut buffer), score, limits)?;
     }
     Ok(zset)
 }

@@ -71,8 +71,8 @@ fn ziplist<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Vec<u8> {
             Ok(short @ ..254) => out.push(short),
             _ => out.extend([254].into_iter().chain((previous as u32).to_le_bytes())),
         }
-        let mut room = [0; 20];
-        let text = entry.text(&mut room);
+        let mut buffer = [0; 20];
+        let text = entry.text(&mut buffer);
         // Up to 32 bits, a ziplist encodes a string's length as an RDB file does.
         put_len(&mut out, text.len() as u64);
         out.extend_from_slice(text);
@@ -155,10 +155,10 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
                 bytes.len() + bytes.len() / 2,
                 dialect.backlen.unwrap_or(Backlen::Short),
             );
-            let mut room = [0; F64_TEXT_MAX];
+            let mut buffer = [0; F64_TEXT_MAX];
             for entry in zset.iter() {
                 listpack.push(Entry::of(entry.member));
-                listpack.push(Entry::of(format_f64(entry.score, &mut room)));
+                listpack.push(Entry::of(format_f64(entry.score, &mut buffer)));
             }
             put_string(out, &listpack.finish(), dialect);
             kind::ZSET_LISTPACK

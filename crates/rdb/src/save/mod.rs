@@ -147,8 +147,8 @@ pub(crate) fn put_int(out: &mut Vec<u8>, n: i64) {
     match i32::try_from(n) {
         Ok(small) => put_small_int(out, small),
         Err(_) => {
-            let mut room = [0; I64_TEXT_MAX];
-            let text = format_i64(n, &mut room);
+            let mut buffer = [0; I64_TEXT_MAX];
+            let text = format_i64(n, &mut buffer);
             put_len(out, text.len() as u64);
             out.extend_from_slice(text);
         }

@@ -209,7 +209,7 @@ impl Parser {
 
     /// Heap bytes held for the arguments of an incomplete command.
     #[inline]
-    pub fn held(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         if self.partial.spilled() { self.partial.capacity() * size_of::<ArgRange>() } else { 0 }
     }
 

@@ -472,7 +472,7 @@ impl Connection {
     fn publish_sizes(&self) {
         let info = &self.session.info;
         info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
-        info.query_room.store(self.input.room() as u64, Ordering::Relaxed);
+        info.query_spare.store(self.input.spare_capacity() as u64, Ordering::Relaxed);
     }
 
     /// Whether unparsed input plus commands queued by MULTI exceed the query buffer limit.
@@ -587,8 +587,8 @@ impl Connection {
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
         let lists = self.session.memory();
-        let input = self.input.len() + self.input.room();
-        let ranges = self.parser.held();
+        let input = self.input.len() + self.input.spare_capacity();
+        let ranges = self.parser.memory_bytes();
 
         let is_trusted = self.session.authenticated && self.session.import.is_none();
         let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
@@ -599,11 +599,11 @@ impl Connection {
         self.uncounted.set(occupied(input) + self.output.allocated() + ranges);
         let fixed =
             size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + LIST_OVERHEAD;
-        fixed + self.socket.held() + input + ranges + self.output.held() + lists
+        fixed + self.socket.memory_bytes() + input + ranges + self.output.memory_bytes() + lists
     }
 
     /// Frees the spare buffer capacity of an idle client.
-    pub(crate) fn release_rooms(&mut self) {
+    pub(crate) fn release_buffers(&mut self) {
         self.input.release();
         self.output.release();
         self.publish_sizes();

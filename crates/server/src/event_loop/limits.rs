@@ -286,7 +286,7 @@ impl EventLoop {
                 self.io.unread.push(index);
             }
             if idle >= IDLE_S {
-                connection.release_rooms();
+                connection.release_buffers();
             }
             if connection.stuck && self.is_over_output_limit(index) {
                 self.close(index);

@@ -11,7 +11,7 @@
 //! Otherwise their first acknowledgement would be ambiguous.
 //!
 //! Replicas are fed at the end of an iteration. A long one also feeds them between the clients' turns,
-//! because it can write more than a socket holds.
+//! because it can write more than a socket recovery_files.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;
@@ -334,7 +334,7 @@ impl EventLoop {
     pub(super) fn ping_replicas(&mut self) {
         let now_ms = self.worker.now.steady_ms;
         let period_ms = self.worker.runtime.settings.replica_ping_ms;
-        let rests = self.engine.failover.is_on() || self.engine.holds_writes();
+        let rests = self.engine.failover.is_on() || self.engine.has_paused_writes();
         if self.engine.replicas.count() == 0 || self.worker.follows || rests {
             // A replica forwards its primary's PINGs, and the log must not grow during a failover.
             // The first PING is sent one full period after the first replica connects.

@@ -21,7 +21,7 @@ use super::schedule::On::{AllLoops, FirstLoop};
 use super::schedule::Run::{Clients, Keys, Server};
 use super::schedule::{Step, Task, task};
 use super::{EventLoop, replicas};
-use crate::persist::aof::holds;
+use crate::persist::aof::recovery_files;
 use crate::persist::save;
 use crate::process::huge_pages::HugePages;
 use crate::process::{container, usage};
@@ -282,7 +282,7 @@ fn keep_aof(step: &mut Step<'_>) {
 }
 
 fn remove_undo_files(step: &mut Step<'_>) {
-    holds::remove_expired(step.engine, &step.shared.aof);
+    recovery_files::remove_expired(step.engine, &step.shared.aof);
 }
 
 fn free_backlog(step: &mut Step<'_>) {

@@ -43,7 +43,10 @@ impl EventLoop {
             let Connection { session, output: out, .. } = &mut *connection;
             let engine = resources.engine;
             let worker = &mut *resources.worker;
-            delivery::unblock(&mut Context { engine, worker, session, out, held: None }, result);
+            delivery::unblock(
+                &mut Context { engine, worker, session, out, outer_locks: None },
+                result,
+            );
             run_buffered(connection, resources)
         });
     }
@@ -203,7 +206,7 @@ impl EventLoop {
         let Some(Connection { session, output: out, .. }) = self.io.connections.here(index) else {
             return;
         };
-        end_subscriptions(&mut Context { engine, worker, session, out, held: None });
+        end_subscriptions(&mut Context { engine, worker, session, out, outer_locks: None });
 
         let waits_for_key = session.blocked().is_some_and(|blocked| blocked.first_key().is_some());
         let waiter = session.blocked().and_then(|blocked| blocked.waiter.as_ref());

@@ -447,10 +447,10 @@ impl Export {
         };
 
         let began_us = self.clock.now().mono_us;
-        engine.hold_slots(job.slots());
+        engine.pause_slots(job.slots());
         let result = self.hand_over();
         drop(moving);
-        engine.release_slots(job.slots());
+        engine.resume_slots(job.slots());
 
         let held_us = self.clock.now().mono_us - began_us;
         log::notice(&format!("Slot migration {} held writes for {held_us} microseconds", job.name));
@@ -473,7 +473,7 @@ impl Export {
             }
         }
 
-        self.engine.hold_reads(self.job.slots());
+        self.engine.pause_reads(self.job.slots());
         self.set(State::Granted);
         // A cancellation before this state must win.
         if self.job.is_over() {
@@ -520,14 +520,14 @@ mod tests {
     fn a_hand_over_holds_back_writes_to_its_slots() {
         let engine = server();
         let slots = [slot_of(b"moves"), slot_of(b"too")];
-        engine.hold_slots(slots.into_iter());
+        engine.pause_slots(slots.into_iter());
         for line in ["SET moves 1", "MSET stays 1 too 1", "FLUSHALL", "EVAL return(1) 0"] {
             assert_eq!(run(engine, line), "", "{line}");
         }
         for line in ["SET stays 1", "GET moves", "EVAL_RO return(1) 0"] {
             assert_ne!(run(engine, line), "", "{line}");
         }
-        engine.release_slots(slots.into_iter());
+        engine.resume_slots(slots.into_iter());
         assert_eq!(run(engine, "SET moves 1"), "+OK\r\n");
     }
 }

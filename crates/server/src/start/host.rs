@@ -25,7 +25,7 @@ use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::snapshots::{Claim, Work};
 use ochre_engine::state::transfer::SyncRequest;
-use ochre_observe::deletions::{Deletion, Hold};
+use ochre_observe::deletions::{Deletion, RecoveryFiles};
 use ochre_os::thread;
 use ochre_resp::parse::Value;
 
@@ -34,7 +34,7 @@ use crate::event_loop::{Shared, ThreadPool};
 use crate::link::Services;
 use crate::link::migrate::MigrateWorkers;
 use crate::persist::aof::rewrite::After;
-use crate::persist::aof::{Aof, holds, undo};
+use crate::persist::aof::{Aof, recovery_files, undo};
 use crate::persist::sync::Syncs;
 use crate::persist::{load, save};
 use crate::process::clock::Clock;
@@ -344,12 +344,16 @@ impl Storage for Process {
         self.aof.synced()
     }
 
-    fn hold_files(&self, settings: &Settings, deletion: &Deletion) -> Option<Hold> {
-        holds::begin(self.aof, settings, deletion)
+    fn keep_recovery_files(
+        &self,
+        settings: &Settings,
+        deletion: &Deletion,
+    ) -> Option<RecoveryFiles> {
+        recovery_files::begin(self.aof, settings, deletion)
     }
 
-    fn release_files(&self, hold: &Hold) {
-        holds::remove(&hold.dir);
+    fn remove_recovery_files(&self, files: &RecoveryFiles) {
+        recovery_files::remove(&files.dir);
     }
 
     fn undo(

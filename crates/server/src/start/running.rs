@@ -25,7 +25,7 @@ use crate::event_loop::defrag::Defragmenter;
 use crate::event_loop::{Balancer, EventLoop, LoopInbox, LoopPoll, Shared, ThreadPool};
 use crate::link::group::GroupSwitch;
 use crate::persist::aof::recover::{self, Recovery};
-use crate::persist::aof::{Aof, holds};
+use crate::persist::aof::{Aof, recovery_files};
 use crate::persist::backup::Backups;
 use crate::persist::identity::IdentityFile;
 use crate::persist::{identity, keep, leftovers, load, restore};
@@ -381,7 +381,7 @@ impl Running {
             for path in &spare_snapshots {
                 leftovers::remove_file(path);
             }
-            holds::take_up(engine, &shared.aof, settings);
+            recovery_files::take_up(engine, &shared.aof, settings);
             drop(loading);
         }
         if !has_loops {

@@ -154,13 +154,13 @@ impl Step {
 #[derive(Debug)]
 pub struct Remains(
     #[expect(dead_code, reason = "it is only held, to be dropped where no lock is")]
-    pub(crate)  Box<dyn Held>,
+    pub(crate)  Box<dyn Erased>,
 );
 
 /// A type-erased value that is kept only to be dropped later.
-pub(crate) trait Held: std::fmt::Debug + Send + Sync {}
+pub(crate) trait Erased: std::fmt::Debug + Send + Sync {}
 
-impl<T: std::fmt::Debug + Send + Sync> Held for T {}
+impl<T: std::fmt::Debug + Send + Sync> Erased for T {}
 
 /// The state of copying a collection into a snapshot, if that is in progress. A clone of the
 /// collection has none.

@@ -295,12 +295,12 @@ impl Hash {
             return;
         }
         let mut table = Box::<HashTable>::default();
-        let mut name_room = [0; 20];
-        let mut value_room = [0; 20];
+        let mut name_buffer = [0; 20];
+        let mut value_buffer = [0; 20];
         for field in self.view().iter_any() {
             let expiry = field.expire_at_ms.unwrap_or(0);
-            let name = field.name.text(&mut name_room);
-            table.put(name, field.value.text(&mut value_room), |_| expiry);
+            let name = field.name.text(&mut name_buffer);
+            table.put(name, field.value.text(&mut value_buffer), |_| expiry);
         }
         *self = Self::Table(table);
     }

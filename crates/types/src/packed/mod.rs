@@ -82,15 +82,15 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The element's text; integers are written to `room`.
+    /// The element's text; integers are written to `buffer`.
     #[inline]
-    pub fn text<'b>(self, room: &'b mut IntText) -> &'b [u8]
+    pub fn text<'b>(self, buffer: &'b mut IntText) -> &'b [u8]
     where
         'a: 'b,
     {
         match self {
             Self::Str(bytes) => bytes,
-            Self::Int(n) => num::format_i64(n, room),
+            Self::Int(n) => num::format_i64(n, buffer),
         }
     }
 

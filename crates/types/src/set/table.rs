@@ -109,8 +109,8 @@ impl SetTable {
         if let Some(value) = small_integer(entry) {
             return self.integer_slot(hash_integer(value), value).is_some();
         }
-        let mut room = [0; 20];
-        let text = entry.text(&mut room);
+        let mut buffer = [0; 20];
+        let text = entry.text(&mut buffer);
         self.text_slot(hash(text), text).is_some()
     }
 
@@ -126,8 +126,8 @@ impl SetTable {
             self.integers.insert(hash, value, hash_integer);
             return true;
         }
-        let mut room = [0; 20];
-        let text = entry.text(&mut room);
+        let mut buffer = [0; 20];
+        let text = entry.text(&mut buffer);
         let hash_of_text = hash(text);
         if self.text_slot(hash_of_text, text).is_some() {
             return false;
@@ -151,8 +151,8 @@ impl SetTable {
             self.integers.remove(slot, hash_integer);
             true
         } else {
-            let mut room = [0; 20];
-            let text = entry.text(&mut room);
+            let mut buffer = [0; 20];
+            let text = entry.text(&mut buffer);
             let Some(slot) = self.text_slot(hash(text), text) else { return false };
             self.keep(Entry::Str(text), true);
             self.remove_text(slot);
@@ -258,8 +258,8 @@ impl SetTable {
     #[cold]
     fn keep_for_capture(&mut self, member: Entry<'_>, was_there: bool) {
         let Some(capture) = self.capture.0.as_mut() else { return };
-        let mut room = [0; 20];
-        let text = member.text(&mut room);
+        let mut buffer = [0; 20];
+        let text = member.text(&mut buffer);
         let hash = hash(text);
         if capture.is_to_keep(position_of(member, hash), hash, text) {
             capture.kept.keep(hash, text, was_there.then_some([&[], &[]]));
@@ -285,9 +285,9 @@ impl SetTable {
         }
 
         while let Some(capture) = &self.capture.0 {
-            let mut room = [0; 20];
+            let mut buffer = [0; 20];
             next = self.scan(capture.cursor, |member| {
-                let text = member.text(&mut room);
+                let text = member.text(&mut buffer);
                 let hash = hash(text);
                 if capture.must_emit(position_of(member, hash), hash, text) {
                     copied.push(text, [&[], &[]]);

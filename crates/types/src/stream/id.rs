@@ -57,13 +57,13 @@ impl StreamId {
     }
 
     /// The id as text.
-    pub fn text(self, room: &mut IdText) -> &[u8] {
-        let mut at = room.len();
-        at = digits_before(room, at, self.seq);
+    pub fn text(self, buffer: &mut IdText) -> &[u8] {
+        let mut at = buffer.len();
+        at = digits_before(buffer, at, self.seq);
         at -= 1;
-        room[at] = b'-';
-        at = digits_before(room, at, self.ms);
-        &room[at..]
+        buffer[at] = b'-';
+        at = digits_before(buffer, at, self.ms);
+        &buffer[at..]
     }
 
     /// Formats the ID into a new vector.
@@ -87,10 +87,10 @@ fn number(text: &[u8]) -> Option<u64> {
 }
 
 /// Writes `n` as up to 20 digits that end at offset `at`. Returns their starting offset.
-fn digits_before(room: &mut IdText, mut at: usize, mut n: u64) -> usize {
+fn digits_before(buffer: &mut IdText, mut at: usize, mut n: u64) -> usize {
     loop {
         at -= 1;
-        room[at] = b'0' + (n % 10) as u8;
+        buffer[at] = b'0' + (n % 10) as u8;
         n /= 10;
         if n == 0 {
             return at;

@@ -1,7 +1,7 @@
 //! One command's connections to the nodes.
 //!
 //! A connection returns to the shared idle ones only if no reply is outstanding. Any other is closed,
-//! which stops its part and ends its hold.
+//! which stops its part and ends its freeze.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -19,12 +19,12 @@ pub(super) enum Request {
     Run(Run),
     /// Makes the node the coordinator. The reply has the client's encoded reply.
     Forward(Forward),
-    /// Delays moves of slots. The reply is a [`Holding`].
-    Hold(Hold),
-    /// Ends the hold of this connection.
+    /// Delays moves of slots. The reply is a [`Frozen`].
+    Freeze(Freeze),
+    /// Ends the freeze of this connection.
     Release,
 }
-wire_enum!(Request { 0 => Run(run), 1 => Forward(forward), 2 => Hold(hold), 3 => Release });
+wire_enum!(Request { 0 => Run(run), 1 => Forward(forward), 2 => Freeze(freeze), 3 => Release });
 
 #[derive(Debug)]
 pub(super) struct Run {
@@ -33,10 +33,10 @@ pub(super) struct Run {
     pub(super) needs_index: bool,
     /// `None` if the command concerns no key.
     pub(super) scope: Option<Scope>,
-    /// Under a hold: the layout that the node has reported, and the names that it must skip.
-    pub(super) held: Option<(Layout, Vec<Vec<u8>>)>,
+    /// Under a freeze: the layout that the node has reported, and the names that it must skip.
+    pub(super) frozen: Option<(Layout, Vec<Vec<u8>>)>,
 }
-wire_struct!(Run { db, request, needs_index, scope, held });
+wire_struct!(Run { db, request, needs_index, scope, frozen });
 
 #[derive(Debug)]
 pub(super) struct Forward {
@@ -47,21 +47,21 @@ pub(super) struct Forward {
 wire_struct!(Forward { db, request, is_resp3 });
 
 #[derive(Debug)]
-pub(super) struct Hold {
+pub(super) struct Freeze {
     pub(super) db: DbIndex,
     pub(super) scope: Scope,
     /// Slots that some node imports. Their owner may not have marked them as migrating.
     pub(super) imported: Vec<u16>,
 }
-wire_struct!(Hold { db, scope, imported });
+wire_struct!(Freeze { db, scope, imported });
 
 #[derive(Debug)]
-pub(super) struct Holding {
+pub(super) struct Frozen {
     pub(super) layout: Layout,
     /// The names that the node still has in each of its open slots.
     pub(super) names: Vec<(u16, Vec<Vec<u8>>)>,
 }
-wire_struct!(Holding { layout, names });
+wire_struct!(Frozen { layout, names });
 
 #[derive(Debug)]
 pub(super) enum Outcome {

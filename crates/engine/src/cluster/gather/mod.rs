@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! threads   parks the client, and runs the handler as the coordinator, without any lock
-//! rounds    asks for parts until they cover each slot once, if need be under a hold
+//! rounds    asks for parts until they cover each slot once, if need be under a freeze
 //! links     sends CLUSTER PART to the nodes, and reads their answers
 //! part      on each node: runs the same handler, and says for which slots
 //! ```

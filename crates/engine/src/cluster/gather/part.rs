@@ -14,7 +14,7 @@ use ochre_command::wire::{self, MALFORMED, Wire};
 use ochre_command::{ReplyError, Result};
 use ochre_resp::Protocol;
 
-use super::message::{Hold, Holding, Layout, Outcome, PROTOCOL, Request, Run};
+use super::message::{Freeze, Frozen, Layout, Outcome, PROTOCOL, Request, Run};
 use super::threads;
 use crate::cluster::DISABLED;
 use crate::context::Context;
@@ -50,7 +50,7 @@ pub(crate) fn serve(
 
     match wire::decode(request)? {
         Request::Run(request) => return compute(cx, request, row.ok_or(MALFORMED)?, command),
-        Request::Hold(request) => return Ok(hold(cx, &request)?),
+        Request::Freeze(request) => return Ok(freeze(cx, &request)?),
         Request::Forward(request) => {
             let job = Job {
                 db: request.db,
@@ -81,17 +81,17 @@ fn compute(
     row: &'static Row,
     args: &[&[u8]],
 ) -> std::result::Result<Step, HandlerError> {
-    let Run { db, request, needs_index, scope, held } = request;
+    let Run { db, request, needs_index, scope, frozen } = request;
     if db >= cx.runtime().databases {
         return Err(ochre_command::outcome::DB_OUT_OF_RANGE.into());
     }
 
     let before = layout(cx, scope)?;
-    let mut is_settled = match &held {
+    let mut is_settled = match &frozen {
         Some((reported, _)) => *reported == before,
         None => before.migrating.is_empty() && before.importing.is_empty(),
     };
-    plant!(NoHold, is_settled = true);
+    plant!(NoFreeze, is_settled = true);
     if !is_settled {
         return Ok(reply(cx, &Outcome::Moving(before)));
     }
@@ -103,7 +103,7 @@ fn compute(
     let mut slots = before.owned.clone();
     slots.extend(before.importing.iter().map(|slot| (*slot, *slot)));
     slots.sort_unstable();
-    let skipped = held.map(|(_, names)| names).unwrap_or_default();
+    let skipped = frozen.map(|(_, names)| names).unwrap_or_default();
     cx.worker.work.role =
         Role::Part(Box::new(Part { request, slots, skipped, answer: Vec::new() }));
 
@@ -135,7 +135,8 @@ fn layout(cx: &Context<'_>, scope: Option<Scope>) -> Result<Layout> {
 
     // A grant ends after the new view has appeared, so the view is read second.
     let moves = engine.cluster.move_gate.moves();
-    let granted = engine.migrations.hold_any().then(|| engine.migrations.held().granted.clone());
+    let granted =
+        engine.migrations.pauses_any().then(|| engine.migrations.paused().granted.clone());
     let view = engine.cluster.handle().ok_or(DISABLED)?.view();
     let Some(scope) = scope.filter(|_| !view.me().is_replica && !engine.primary_link.is_on())
     else {
@@ -179,10 +180,10 @@ fn served_ranges(
     .ranges()
 }
 
-fn hold(cx: &mut Context<'_>, request: &Hold) -> Result<Step> {
+fn freeze(cx: &mut Context<'_>, request: &Freeze) -> Result<Step> {
     let engine = cx.engine;
-    if !engine.cluster.move_gate.try_hold(cx.session.id(), cx.worker.now.steady_ms)
-        || engine.migrations.hold_any()
+    if !engine.cluster.move_gate.try_freeze(cx.session.id(), cx.worker.now.steady_ms)
+        || engine.migrations.pauses_any()
     {
         return Ok(run::postpone(cx, &wait::SLOT_MOVE));
     }
@@ -208,5 +209,5 @@ fn hold(cx: &mut Context<'_>, request: &Hold) -> Result<Step> {
         });
         names.push((slot, listed?));
     }
-    Ok(reply(cx, &Holding { layout, names }))
+    Ok(reply(cx, &Frozen { layout, names }))
 }

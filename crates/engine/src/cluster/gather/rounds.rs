@@ -1,12 +1,12 @@
 //! Asks for parts until they cover each key once.
 //!
-//! The first attempt holds nothing, and succeeds unless a slot moves. Later ones put a hold on all nodes,
-//! in the order of their IDs, because plain retries would starve during a resharding. The hold lasts until
+//! The first attempt freezes nothing, and succeeds unless a slot moves. Later ones put a freeze on all nodes,
+//! in the order of their IDs, because plain retries would starve during a resharding. The freeze lasts until
 //! the command ends.
 //!
 //! Both ends of an open slot answer for their keys. The target skips the names that the source has listed,
-//! because a failed MIGRATE leaves two copies. A part under a hold answers only if its node has begun no
-//! move since that list, so a lapsed hold cannot give a wrong result.
+//! because a failed MIGRATE leaves two copies. A part under a freeze answers only if its node has begun no
+//! move since that list, so a lapsed freeze cannot give a wrong result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::Protocol;
 
 use super::links::Links;
-use super::message::{Forward, Hold, Holding, Layout, Outcome, Request, Run};
+use super::message::{Forward, Freeze, Frozen, Layout, Outcome, Request, Run};
 use crate::engine::Engine;
 use crate::state::coordinators::Job;
 
@@ -31,8 +31,8 @@ const MOVING: ReplyError =
 const GRACE_NS: u64 = 2_000_000_000;
 /// The pause after a failed attempt, in which a change can spread on the bus.
 const PAUSE_S: f64 = 0.003;
-/// After so many attempts the hold ends for a moment. Only the next SETSLOT may close a gap.
-const ATTEMPTS_PER_HOLD: usize = 8;
+/// After so many attempts the freeze ends for a moment. Only the next SETSLOT may close a gap.
+const ATTEMPTS_PER_FREEZE: usize = 8;
 
 /// The coordinator of one command.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ pub(super) struct Coordinator {
     db: DbIndex,
     protocol: Protocol,
     forwarded: Option<Vec<u8>>,
-    /// The nodes with a hold.
-    held: BTreeSet<NodeId>,
+    /// The nodes with a freeze.
+    frozen: BTreeSet<NodeId>,
     /// The targets of open slots, which may own none, and the slots that any node imports.
     targets: BTreeSet<NodeId>,
     imported: BTreeSet<u16>,
@@ -58,7 +58,7 @@ impl Drop for Coordinator {
 
 impl Cluster for Coordinator {
     fn gather(&mut self, scope: Scope, call: Call<'_>) -> Result<Vec<Vec<u8>>> {
-        if self.held.is_empty() {
+        if self.frozen.is_empty() {
             let requests = self
                 .nodes_for(scope)?
                 .into_iter()
@@ -71,13 +71,13 @@ impl Cluster for Coordinator {
         let host = &self.engine.host;
         let deadline_ns = host.ticks_ns() + GRACE_NS;
         for attempt in (1..).take_while(|_| host.ticks_ns() < deadline_ns) {
-            if let Some(requests) = self.hold(scope, call)?
+            if let Some(requests) = self.freeze(scope, call)?
                 && let Some(answers) = self.attempt(&requests, scope, call)?
             {
                 return Ok(answers);
             }
 
-            if attempt % ATTEMPTS_PER_HOLD == 0 {
+            if attempt % ATTEMPTS_PER_FREEZE == 0 {
                 self.release();
             }
             host.sleep(PAUSE_S);
@@ -127,7 +127,7 @@ impl Coordinator {
             db: job.db,
             protocol: job.protocol,
             forwarded: job.forwarded.clone(),
-            held: BTreeSet::new(),
+            frozen: BTreeSet::new(),
             targets: BTreeSet::new(),
             imported: BTreeSet::new(),
             awaits_index: false,
@@ -147,14 +147,14 @@ impl Coordinator {
         &self,
         call: Call<'_>,
         scope: Option<Scope>,
-        held: Option<(Layout, Vec<Vec<u8>>)>,
+        frozen: Option<(Layout, Vec<Vec<u8>>)>,
     ) -> Request {
         Request::Run(Run {
             db: self.db,
             request: call.request.to_vec(),
             needs_index: call.needs_index,
             scope,
-            held,
+            frozen,
         })
     }
 
@@ -211,10 +211,10 @@ impl Coordinator {
             .then_some(answers))
     }
 
-    /// Puts a hold on all nodes, and returns their requests. `None` if the nodes contradict each other.
-    fn hold(&mut self, scope: Scope, call: Call<'_>) -> Result<Option<Vec<(NodeId, Request)>>> {
+    /// Puts a freeze on all nodes, and returns their requests. `None` if the nodes contradict each other.
+    fn freeze(&mut self, scope: Scope, call: Call<'_>) -> Result<Option<Vec<(NodeId, Request)>>> {
         let nodes = self.nodes_for(scope)?;
-        if nodes != self.held {
+        if nodes != self.frozen {
             self.release();
         }
 
@@ -222,18 +222,18 @@ impl Coordinator {
         let mut names = BTreeMap::new();
         for node in nodes {
             let request =
-                Hold { db: self.db, scope, imported: self.imported.iter().copied().collect() };
+                Freeze { db: self.db, scope, imported: self.imported.iter().copied().collect() };
             let answers = self.links.exchange(
-                &[(node, Request::Hold(request))],
+                &[(node, Request::Freeze(request))],
                 &[],
                 self.deadline_ns(call),
             )?;
-            self.held.insert(node);
+            self.frozen.insert(node);
 
-            let holding: Holding = wire::decode(&answers[0])?;
-            self.note_open_slots(&holding.layout)?;
-            layouts.insert(node, holding.layout);
-            names.extend(holding.names);
+            let frozen: Frozen = wire::decode(&answers[0])?;
+            self.note_open_slots(&frozen.layout)?;
+            layouts.insert(node, frozen.layout);
+            names.extend(frozen.names);
         }
 
         let is_imported = |(slot, target): &(u16, String)| {
@@ -255,11 +255,11 @@ impl Coordinator {
     }
 
     fn release(&mut self) {
-        let held =
-            std::mem::take(&mut self.held).into_iter().filter(|node| self.links.is_open(node));
-        let requests = Vec::from_iter(held.map(|node| (node, Request::Release)));
+        let frozen =
+            std::mem::take(&mut self.frozen).into_iter().filter(|node| self.links.is_open(node));
+        let requests = Vec::from_iter(frozen.map(|node| (node, Request::Release)));
         if !requests.is_empty() {
-            // After a failure, the holds end with their connections or lapse.
+            // After a failure, the freezes end with their connections or lapse.
             drop(self.links.exchange(&requests, &[], self.engine.host.ticks_ns() + GRACE_NS));
         }
     }

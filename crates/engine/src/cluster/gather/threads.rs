@@ -144,7 +144,7 @@ fn work(engine: &'static Engine, pool: &Pool) {
         let result = run(engine, &mut worker, &job);
         let awaits_index = matches!(&worker.work.role, Role::Coordinator(it) if it.awaits_index());
 
-        // This ends the holds, and frees the connections for the client's next command.
+        // This ends the freezes, and frees the connections for the client's next command.
         worker.work.role = Role::Alone;
         if awaits_index && result.is_err() && job.client.is_some() {
             engine.cluster.coordinators.postponed.lock().push(job);

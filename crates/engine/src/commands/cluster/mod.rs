@@ -371,7 +371,7 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "flushslot" => return flush_slot(cx, args),
         _ if cx.worker.is_replaying() => return replicate::replayed(cx, args, row, handle),
         // An import takes shard locks, which a transaction or a script may hold already.
-        "syncslots" if cx.held.is_some() => {
+        "syncslots" if cx.outer_locks.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
         }
         _ if let Some(error) = group::refusal(cx.engine, row.spec.name, args, &view) => {
@@ -446,7 +446,7 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Re
             "CLUSTERDOWN This node has restarted, and a replica may have more keys of the slot",
         ));
     }
-    if names.is_empty() && is_leaving && cx.held.is_none() {
+    if names.is_empty() && is_leaving && cx.outer_locks.is_none() {
         replicate::report_empty(cx, row);
         return Ok(());
     }
@@ -490,7 +490,7 @@ fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(KeyView<'_>)) 
     {
         return;
     }
-    match &cx.held {
+    match &cx.outer_locks {
         Some(held) if held.holds(stretch.hash) => visit(held.shard(stretch.hash).view(db)),
         Some(_) => {}
         None => shards.visit(shards.of(stretch.hash), |shard| visit(shard.view(db))),
@@ -524,7 +524,7 @@ fn order(
     };
     let orders = vec![Order { words, keys }];
 
-    if cx.held.is_some() {
+    if cx.outer_locks.is_some() {
         let (answer, answered) = channel();
         handle.command(
             orders,
@@ -570,7 +570,7 @@ fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(KeyView<'_>) -> u64) -> u64
     let sum = |shard: &Shard| shard.views().map(&of).sum();
     let shards = &cx.engine.shards;
     let Some(stretch) = stretch(slot) else { return 0 };
-    match &cx.held {
+    match &cx.outer_locks {
         Some(held) if held.holds(stretch.hash) => sum(held.shard(stretch.hash)),
         Some(_) => 0,
         None => shards.visit(shards.of(stretch.hash), |shard| sum(shard)),

@@ -65,7 +65,7 @@ pub(super) fn set_slot(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Resul
     // Replicas hear of another node's claim on the bus. With the last slot they even leave this node.
     let me = cx.engine.cluster.handle().ok_or(DISABLED)?.view().me().id;
     let names_other_owner = matches!(step.action, Action::Node(id) if id != me);
-    let must_wait = replicate(cx.engine, step) && cx.held.is_none() && !names_other_owner;
+    let must_wait = replicate(cx.engine, step) && cx.outer_locks.is_none() && !names_other_owner;
     if must_wait
         && await_replicas(cx, row, all_online(cx.engine), timeout, MigrationStep::SetSlot(step))
     {
@@ -229,7 +229,7 @@ pub(super) fn replayed(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: 
     {
         handle.replicated(Replicated::TakeOver { offset: cx.engine.log.end() });
     }
-    if cx.held.is_none() {
+    if cx.outer_locks.is_none() {
         cx.engine.log.append_for_replicas(&cx.worker.work.raw.last, true);
         cx.worker.work.raw.clear();
     }

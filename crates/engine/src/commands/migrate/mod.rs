@@ -8,7 +8,7 @@
 //! **No write is lost.** A key is deleted only if its watch shows no change since it was
 //! serialized. Two mechanisms handle concurrent writes:
 //!
-//! - The keys are *held* (`request/gate/holds`) throughout all rounds. A command that may write one waits at
+//! - The keys are *paused* (`request/gate/migration`) throughout all rounds. A command that may write one waits at
 //!   the gate and runs after the migration, matching the order in Redis and Valkey. Every script
 //!   that may write also waits, because it need not declare its keys. Reads continue and see the
 //!   key until it is deleted.
@@ -18,7 +18,7 @@
 //!
 //! After any failure, the key exists on the source, the target or both.
 //!
-//! With COPY, keys are neither deleted nor held; each payload reflects the time it was serialized.
+//! With COPY, keys are neither deleted nor paused; each payload reflects the time it was serialized.
 //! A round takes at most [`ROUND_BYTES`] of payloads (more only for one large value) and
 //! [`ROUND_KEYS`] keys; at most `AT_ONCE` commands are in progress.
 //!
@@ -166,7 +166,7 @@ impl<'a> Request<'a> {
 
 fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     let request = Request::parse(args)?;
-    if cx.held.is_some() {
+    if cx.outer_locks.is_some() {
         return Err(
             ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script").into()
         );
@@ -193,7 +193,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
     } else {
         left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect()
     };
-    let Some(hold) = engine.migrations.begin(held, cx.worker.now.steady_ms) else {
+    let Some(pause) = engine.migrations.begin(held, cx.worker.now.steady_ms) else {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way").into());
     };
     // Writers that have already passed the gate must pass it again.
@@ -207,7 +207,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
         copy: request.copy,
         replace: request.replace,
         left,
-        hold,
+        pause,
         tries: 0,
         form: Form::Own,
         error: None,

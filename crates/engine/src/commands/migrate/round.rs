@@ -45,7 +45,7 @@ const PAUSE_STEP_S: f64 = 0.01;
 impl Migration {
     /// Allows writes to the migration's keys again.
     pub(super) fn end(mut self, engine: &Engine) {
-        engine.migrations.end(&mut self.hold);
+        engine.migrations.end(&mut self.pause);
         engine.send_to_all(|| Message::Wake);
     }
 }
@@ -145,7 +145,7 @@ pub fn finish(engine: &'static Engine, round: Round) {
         }
     }
 
-    // The keys stay held until their deletion is durable: see `gate::before_ask`.
+    // The keys stay paused until their deletion is durable: see `gate::before_ask`.
     if engine.cluster.handle().is_some()
         && let Err(error) = engine.host.sync_log(engine)
     {

@@ -17,14 +17,18 @@ use crate::state::registry::Row;
 
 pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
-    if cx.held.as_ref().is_some_and(|held| held.is_exclusive() || held.ids().next().is_some()) {
+    if cx
+        .outer_locks
+        .as_ref()
+        .is_some_and(|held| held.is_exclusive() || held.ids().next().is_some())
+    {
         // A role change cannot run while the transaction holds shard locks.
         return Err(ReplyError::fixed(
             "ERR FAILOVER is not possible in a transaction with commands on keys",
         ));
     }
 
-    drop(cx.held.take());
+    drop(cx.outer_locks.take());
     admit::release_admission(cx);
 
     if let [_, word] = args

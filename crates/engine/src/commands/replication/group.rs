@@ -110,7 +110,7 @@ pub(super) fn close_older_links(engine: &Engine, new: &Replica) {
 /// Handles the argument of a PING from the primary or the AOF, which may be a membership.
 pub(crate) fn replay_ping(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let engine = cx.engine;
-    if !text.starts_with(MARK.as_bytes()) || cx.held.is_some() {
+    if !text.starts_with(MARK.as_bytes()) || cx.outer_locks.is_some() {
         return Ok(());
     }
     let mut membership = str::from_utf8(text).ok().and_then(Membership::parse);

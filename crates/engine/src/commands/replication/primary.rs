@@ -496,7 +496,7 @@ fn wait_for(
     let wait =
         AckWait { offset: cx.session.written_to, local, replicas: Required::Confirmed(replicas) };
     // A transaction or script cannot block, and gets the present counts.
-    if wait.is_met(engine) || cx.held.is_some() {
+    if wait.is_met(engine) || cx.outer_locks.is_some() {
         wait.write(engine, &mut cx.reply());
         return Ok(());
     }

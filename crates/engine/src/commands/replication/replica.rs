@@ -19,7 +19,7 @@ use crate::state::registry::Row;
 use crate::state::replicas::Replica;
 
 pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
-    let Some(mut locked) = cx.held.take() else {
+    let Some(mut locked) = cx.outer_locks.take() else {
         // A promotion needs all locks. Wait for them with a ticket, not with this thread.
         if is(args[1], "no") && cx.worker.follows {
             drop(admit::command(cx, Scope::Exclusive)?);
@@ -33,7 +33,7 @@ pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Han
     drop(locked);
     let result = change_role(cx, args);
     let shards = &cx.engine.shards;
-    cx.held = Some(if has_keys { shards.lock_all() } else { shards.lock_none() });
+    cx.outer_locks = Some(if has_keys { shards.lock_all() } else { shards.lock_none() });
     Ok(result?)
 }
 

@@ -10,7 +10,7 @@ use ochre_command::spec::{Flags, Group, Special};
 use ochre_config::{Compat, Settings};
 use ochre_script::wording;
 
-use super::{Request, Stop, Verdict, holds};
+use super::{Request, Stop, Verdict, migration};
 use crate::actions::acl;
 use crate::cluster::route;
 use crate::context::Context;
@@ -450,7 +450,7 @@ pub(super) fn no_database(_: &mut Context<'_>, request: &Request<'_>) -> Verdict
 }
 
 pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    if holds::touches(cx, request.row, request.args) {
+    if migration::touches(cx, request.row, request.args) {
         Err(Stop::Wait(&wait::MIGRATION))
     } else {
         Ok(())

@@ -11,7 +11,7 @@
 
 mod checks;
 mod group;
-mod holds;
+mod migration;
 mod script;
 
 use std::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ use crate::state::wait::Reason;
 use crate::worker::Source;
 
 pub(crate) use self::checks::{declares_writes, disk_error, loading_error, unknown};
-pub(crate) use self::holds::before_ask;
+pub(crate) use self::migration::before_ask;
 pub(crate) use self::script::ScriptState;
 
 /// A set of the origins of a command, one bit each.
@@ -82,7 +82,7 @@ const RULES: &[Rule] = &[
     rule(group::missing_database,   CLIENT | EXEC | SCRIPT, |cx| cx.worker.is_in_group),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
     rule(checks::no_database,       STREAM | EXEC,          |cx| cx.session.db >= cx.runtime().databases),
-    rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
+    rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.pauses_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
     rule(group::back_pressure,      CLIENT,                 |cx| cx.worker.is_in_group || cx.runtime().settings.backpressure_bytes > 0),

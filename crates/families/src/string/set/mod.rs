@@ -139,8 +139,8 @@ fn meets(ctx: &mut Ctx<'_>, key: Key<'_>, condition: Condition<'_>) -> Result<bo
     if !condition.compares() {
         return Ok(condition == Condition::Present);
     }
-    let mut room = TextBuffer::default();
-    Ok(condition.holds_for(ctx.data.text_at(key, entry_ref)?.bytes(&mut room)))
+    let mut buffer = TextBuffer::default();
+    Ok(condition.holds_for(ctx.data.text_at(key, entry_ref)?.bytes(&mut buffer)))
 }
 
 /// Writes the string under `key`, or null.
@@ -179,8 +179,8 @@ pub(crate) fn store(
 
     if let Some(at) = expiry {
         ctx.data.notify(key, Class::Generic, "expire");
-        let mut room = [0; I64_TEXT_MAX];
-        let at = format_i64(at, &mut room);
+        let mut buffer = [0; I64_TEXT_MAX];
+        let at = format_i64(at, &mut buffer);
         ctx.data.effect([b"SET", key.name, value, b"PXAT", at].into_iter());
     }
 }

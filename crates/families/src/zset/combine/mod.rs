@@ -365,9 +365,9 @@ fn int_texts(sources: &[Source<'_>], operation: Operation) -> Result<Vec<IntText
         for member in set.iter() {
             token::check()?;
             if let packed::Entry::Int(n) = member {
-                let mut room = [0; I64_TEXT_MAX];
-                let len = format_i64(n, &mut room).len() as u8;
-                texts.push((room, len));
+                let mut buffer = [0; I64_TEXT_MAX];
+                let len = format_i64(n, &mut buffer).len() as u8;
+                texts.push((buffer, len));
             }
         }
     }

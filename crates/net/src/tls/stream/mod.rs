@@ -102,7 +102,7 @@ impl TlsStream {
     }
 
     /// Approximate user-space memory of the connection, in bytes.
-    pub fn held(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + STATE + self.unfed.capacity() + self.readable
     }
 

@@ -107,7 +107,7 @@ fn bytes_arrive_unchanged_with_any_buffer_size() {
                 in_time(deadline);
             }
             assert!(got == sent, "{protocols} {room}");
-            assert!(server.held() < 100_000);
+            assert!(server.memory_bytes() < 100_000);
         }
     }
 }
@@ -150,15 +150,15 @@ fn close_notify_reads_as_eof_after_the_earlier_data() {
     client.close();
     assert_eq!(read_all(&mut server, 10, 100), b"last words");
     let deadline = deadline();
-    let mut room = [0; 10];
+    let mut buffer = [0; 10];
     loop {
         assert!(server.may_hold_more() || server.drained);
-        match server.read(&mut room).unwrap() {
+        match server.read(&mut buffer).unwrap() {
             None => in_time(deadline),
             other => break assert_eq!(other, Some(0)),
         }
     }
-    assert_eq!(server.read(&mut room).unwrap(), Some(0));
+    assert_eq!(server.read(&mut buffer).unwrap(), Some(0));
 }
 
 #[test]

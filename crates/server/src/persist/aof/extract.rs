@@ -37,9 +37,9 @@ use ochre_resp::push_command;
 
 use super::directory::read_manifest;
 use super::error::{AofError, ManifestError};
-use super::holds::{MANIFEST, read_about, read_marks};
 use super::load::read_all;
 use super::recover::RecoveryPoint;
+use super::recovery_files::{MANIFEST, read_about, read_marks};
 use crate::process::reason;
 
 /// The reason that the deleted keys cannot be read from the files retained to undo a deletion.
@@ -272,7 +272,7 @@ pub(crate) fn run(engine: &'static Engine, dir: &Path) -> Result<(), ExtractErro
     if let Some(first) = marks.first() {
         extractor.later = extractor.read_later(first.start)?;
         extractor.replay(first.start..marks[marks.len() - 1].end, out)?;
-    } else if deletion.hold.is_some_and(|hold| hold.snapshot_s.is_some()) {
+    } else if deletion.files.is_some_and(|files| files.snapshot_s.is_some()) {
         // A held snapshot has no record of the flush, so the flush is taken to follow its end.
         let args = &[deletion.verb.name().as_bytes()];
         extractor.later.victims.push(Victims::default());

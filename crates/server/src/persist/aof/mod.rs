@@ -8,7 +8,7 @@
 //! - [`replay`]: their commands, run on several threads;
 //! - [`recover`]: point-in-time recovery;
 //! - [`candidates`]: finding recovery points;
-//! - [`holds`], [`extract`], [`undo`]: undoing a mass deletion while the server runs;
+//! - [`recovery_files`], [`extract`], [`undo`]: undoing a mass deletion while the server runs;
 //! - [`rewrite`]: writing a new base file from a snapshot.
 //!
 //! **Writing.** Commands append to the replication log, and the AOF is one of its readers. At the
@@ -32,9 +32,9 @@ pub(crate) mod directory;
 mod error;
 pub(crate) mod extract;
 mod group_commit;
-pub(crate) mod holds;
 pub(crate) mod load;
 pub(crate) mod recover;
+pub(crate) mod recovery_files;
 mod replay;
 pub(crate) mod rewrite;
 mod single;
@@ -119,7 +119,7 @@ impl State {
         if !marks.is_empty() {
             // The kernel may store a deletion as soon as it is written, so its undo is stored first.
             let directory = (self.phase == Phase::Complete).then_some(&self.directory);
-            holds::mark(engine, directory, &writer.name, &marks);
+            recovery_files::mark(engine, directory, &writer.name, &marks);
         }
         writer.flush(engine)?;
         if self.phase != Phase::Lost {

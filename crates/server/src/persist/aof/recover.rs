@@ -24,8 +24,8 @@ use ochre_engine::engine::Engine;
 use super::candidates::{self, Scan};
 use super::directory::{Directory, read_manifest};
 use super::error::{AofError, ManifestError};
-use super::holds;
 use super::load::read_all;
+use super::recovery_files;
 
 /// The reason that a point-in-time recovery is not possible.
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +104,7 @@ pub(crate) fn load_copy(
     let manifest = read_manifest(&path).map_err(|error| failed(error.into()))?;
 
     // If the directory is a hold, its first mark is the start of the deletion.
-    let first_mark = holds::read_marks(dir).map_err(io_failed)?.into_iter().next();
+    let first_mark = recovery_files::read_marks(dir).map_err(io_failed)?.into_iter().next();
     let deletion = first_mark.map(|(file, record)| Until::Offset { file, offset: record.start });
     let point = match until.or(deletion.as_ref()) {
         Some(until) => Some(until.find(dir, &manifest)?),

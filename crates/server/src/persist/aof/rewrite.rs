@@ -24,7 +24,7 @@ use ochre_engine::state::snapshots::{Claim, Work};
 
 use super::directory::Directory;
 use super::writer::Writer;
-use super::{Aof, Phase, State, holds};
+use super::{Aof, Phase, State, recovery_files};
 use crate::persist::save;
 use crate::process::{log, reason};
 
@@ -104,7 +104,7 @@ impl Aof {
         {
             let mut state = self.state();
             state.directory.commit(manifest)?;
-            holds::follow(&state, engine);
+            recovery_files::follow(&state, engine);
         }
 
         let base = save::write_base(engine, settings, &temporary(settings), now, || {

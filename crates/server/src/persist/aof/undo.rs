@@ -215,7 +215,7 @@ pub(crate) fn exit_before_memory_ends() -> io::Result<()> {
 
 /// Starts the process that extracts deleted keys. Returns it with its output.
 fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixStream)> {
-    let dir = deletion.hold.as_ref().map(|hold| hold.dir.clone()).unwrap_or_default();
+    let dir = deletion.files.as_ref().map(|files| files.dir.clone()).unwrap_or_default();
     let mut command = Command::new(ochre_os::platform::own_program()?);
     command.arg0("ochre-server").arg(OPTION).arg(dir);
     command.args(["--io-threads", "1", "--save", "", "--loglevel", "nothing"]);

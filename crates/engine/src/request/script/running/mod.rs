@@ -206,8 +206,8 @@ pub(crate) fn run(
         Scope::Exclusive
     };
 
-    let in_transaction = cx.held.is_some();
-    let locked = match cx.held.take() {
+    let in_transaction = cx.outer_locks.is_some();
+    let locked = match cx.outer_locks.take() {
         Some(locked) => locked,
         None => admit::sequence(cx, scope)?,
     };
@@ -288,7 +288,7 @@ pub(crate) fn run(
     local.spare = state.is_small().then_some(state);
 
     if in_transaction {
-        cx.held = Some(locked);
+        cx.outer_locks = Some(locked);
     } else {
         commit(engine, cx.worker, &mut locked, db);
         drop(locked);
@@ -327,7 +327,7 @@ impl Running {
         let Some(row) = found.filter(|row| row.subcommands.is_empty() || args.len() < 2) else {
             return Err((None, ReplyError::fixed("ERR Unknown Redis command called from script")));
         };
-        let mut cx = Context { engine, worker, session, out, held: None };
+        let mut cx = Context { engine, worker, session, out, outer_locks: None };
         let request = Request { row, args, script: Some(script) };
         gate.check_nested(&mut cx, &request).map(|()| row).map_err(|error| (Some(row), error))
     }
@@ -454,10 +454,10 @@ impl Running {
             worker: &mut self.worker,
             session: &mut self.session,
             out,
-            held,
+            outer_locks: held,
         };
         let result = handler::run_nested(&mut cx, row, args);
-        if let Some(locked) = cx.held.take() {
+        if let Some(locked) = cx.outer_locks.take() {
             self.locked = locked;
         }
 
@@ -492,7 +492,7 @@ impl Running {
             worker: &mut self.worker,
             session: &mut self.session,
             out: &mut self.scratch,
-            held: None,
+            outer_locks: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Holds the files that can undo a mass deletion, so that no rewrite or save destroys them.
 //!
-//! A hold is a directory `ochre-recovery/<dbfilename>.<id>`. It is a complete AOF directory made of
+//! The files of one deletion are in a recovery directory, `ochre-recovery/<dbfilename>.<id>`. It is a complete AOF directory made of
 //! hard links, so it takes no space until the server replaces those files.
 //!
 //! ```text
@@ -11,14 +11,14 @@
 //!
 //! Without an AOF the base is the last snapshot, and there are no marks.
 //!
-//! **A hold is exact** while its last incremental file is one of the running AOF's. Switching the AOF
-//! off ends that. The hold then still has the keys, but not all later writes.
+//! **A recovery directory is exact** while its last incremental file is one of the running AOF's. Switching the AOF
+//! off ends that. The recovery directory then still has the keys, but not all later writes.
 //!
-//! **Release.** A hold ends after `recovery-hold`, by RECOVER FORGET, or when the disk runs short: the
+//! **Release.** A recovery directory ends after `recovery-hold`, by RECOVER FORGET, or when the disk runs short: the
 //! free space must stay above the size of the held and the live files together.
 //!
-//! **Power cuts.** A hold and its mark are durable before the deletion is written. `about` is created
-//! last and removed first, so a hold that has it is whole. A start drops the marks of records that
+//! **Power cuts.** A recovery directory and its mark are durable before the deletion is written. `about` is created
+//! last and removed first, so a recovery directory that has it is whole. A start drops the marks of records that
 //! did not reach the disk.
 //!
 //! Failure: an error is logged, and that deletion cannot be undone.
@@ -33,7 +33,7 @@ use ochre_config::Settings;
 use ochre_disk::{self as disk, File};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::log::Mark;
-use ochre_observe::deletions::{Deletion, Hold, Verb};
+use ochre_observe::deletions::{Deletion, RecoveryFiles, Verb};
 use ochre_observe::events::Who;
 
 use super::directory::{Directory, read_manifest};
@@ -52,35 +52,35 @@ fn stem(settings: &Settings) -> String {
 }
 
 /// Begins to retain the files that can undo a new deletion. With the AOF on, [`mark`] creates them.
-pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Option<Hold> {
+pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Option<RecoveryFiles> {
     if settings.backup.recovery_hold_s == 0 {
         return None;
     }
     let dir = settings.dir.join(PARENT).join(format!("{}{}", stem(settings), deletion.id));
     if aof.is_on() {
-        return Some(Hold { dir, snapshot_s: None, is_exact: true });
+        return Some(RecoveryFiles { dir, snapshot_s: None, is_exact: true });
     }
     let snapshot = disk::metadata(&settings.dbfilename).ok()?;
     // A snapshot cannot tell which keys a DEL has removed.
     if deletion.verb == Verb::Del {
         return None;
     }
-    let hold = Hold { dir, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
-    if let Err(error) = hold_snapshot(&settings.dbfilename, deletion, &hold) {
-        give_up(&hold, &error);
+    let files = RecoveryFiles { dir, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
+    if let Err(error) = keep_snapshot(&settings.dbfilename, deletion, &files) {
+        give_up(&files, &error);
         return None;
     }
-    Some(hold)
+    Some(files)
 }
 
 /// Creates the files that can undo a deletion, with the snapshot in `path` as their base.
-fn hold_snapshot(path: &Path, deletion: &Deletion, hold: &Hold) -> io::Result<()> {
+fn keep_snapshot(path: &Path, deletion: &Deletion, files: &RecoveryFiles) -> io::Result<()> {
     let base = Entry { name: "snapshot.rdb".into(), seq: 1, part: Part::Base };
-    create_dir(&hold.dir)?;
-    disk::link(path, &hold.dir.join(&base.name))?;
-    write_manifest(&hold.dir, &Manifest { base: Some(base), ..Manifest::default() })?;
-    // This file comes last: a start takes it as proof that the hold is whole.
-    disk::replace(&hold.dir.join(ABOUT), about(deletion, hold).as_bytes())
+    create_dir(&files.dir)?;
+    disk::link(path, &files.dir.join(&base.name))?;
+    write_manifest(&files.dir, &Manifest { base: Some(base), ..Manifest::default() })?;
+    // This file comes last: a start takes it as proof that the recovery directory is whole.
+    disk::replace(&files.dir.join(ABOUT), about(deletion, files).as_bytes())
 }
 
 fn create_dir(dir: &Path) -> io::Result<()> {
@@ -97,15 +97,15 @@ pub(super) fn mark(engine: &Engine, directory: Option<&Directory>, name: &str, m
     for records in marks.chunk_by(|(one, _), (other, _)| one == other) {
         let id = records[0].0;
         let deletion = engine.diagnostics.deletions.lock().find(id).cloned();
-        let Some(deletion @ Deletion { hold: Some(hold), .. }) = &deletion else { continue };
+        let Some(deletion @ Deletion { files: Some(files), .. }) = &deletion else { continue };
         let lines = String::from_iter(records.iter().map(|(_, record)| mark_line(name, record)));
         let noted = match directory {
-            Some(directory) => add_marks(directory, &hold.dir, &lines, &about(deletion, hold)),
+            Some(directory) => add_marks(directory, &files.dir, &lines, &about(deletion, files)),
             None => Err(io::Error::other("the AOF is still being written")),
         };
         if let Err(error) = noted {
-            take_hold(engine, id);
-            give_up(hold, &error);
+            take_files(engine, id);
+            give_up(files, &error);
         }
     }
 }
@@ -171,8 +171,9 @@ fn write_manifest(dir: &Path, manifest: &Manifest) -> io::Result<()> {
 }
 
 /// The text of the file `about`.
-fn about(deletion: &Deletion, hold: &Hold) -> String {
-    let snapshot = hold.snapshot_s.map(|unix_s| format!("snapshot {unix_s}\n")).unwrap_or_default();
+fn about(deletion: &Deletion, files: &RecoveryFiles) -> String {
+    let snapshot =
+        files.snapshot_s.map(|unix_s| format!("snapshot {unix_s}\n")).unwrap_or_default();
     let Who { user, addr, name } = &deletion.who;
     format!(
         "id {}\nlast {}\ncommand {}\ndb {}\nkeys {}\nexample {}\nmemory {}\n\
@@ -209,7 +210,7 @@ fn parse_about(dir: &Path, text: &str) -> Option<Deletion> {
         example: word("example")?,
         who: Who { user: word("user")?, addr: word("addr")?, name: word("name")? },
         memory: number("memory")?,
-        hold: Some(Hold { dir: dir.to_owned(), snapshot_s, is_exact: false }),
+        files: Some(RecoveryFiles { dir: dir.to_owned(), snapshot_s, is_exact: false }),
         ..Deletion::default()
     })
 }
@@ -271,23 +272,25 @@ fn paths_in(dir: &Path) -> Vec<PathBuf> {
     disk::list(dir).into_iter().flatten().map(|name| dir.join(name)).collect()
 }
 
-fn held(engine: &Engine) -> Vec<(Deletion, Hold)> {
+fn with_files(engine: &Engine) -> Vec<(Deletion, RecoveryFiles)> {
     let deletions = engine.diagnostics.deletions.lock();
-    deletions.all().iter().filter_map(|it| Some((it.clone(), it.hold.clone()?))).collect()
+    deletions.all().iter().filter_map(|it| Some((it.clone(), it.files.clone()?))).collect()
 }
 
-fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
-    engine.diagnostics.deletions.lock().take_hold(id)
+fn take_files(engine: &Engine, id: u64) -> Option<RecoveryFiles> {
+    engine.diagnostics.deletions.lock().take_files(id)
 }
 
 /// Adds the AOF's new incremental files to each set of retained files that they continue.
 pub(super) fn follow(state: &State, engine: &Engine) {
-    for (deletion, hold) in held(engine).into_iter().filter(|(_, hold)| hold.snapshot_s.is_none()) {
+    for (deletion, files) in
+        with_files(engine).into_iter().filter(|(_, files)| files.snapshot_s.is_none())
+    {
         // The first mark creates the directory, with all files that exist by then.
-        let is_exact = !disk::may_exist(&hold.dir) || extend(state, &hold.dir).is_some();
+        let is_exact = !disk::may_exist(&files.dir) || extend(state, &files.dir).is_some();
         let mut deletions = engine.diagnostics.deletions.lock();
-        if let Some(hold) = deletions.find(deletion.id).and_then(|it| it.hold.as_mut()) {
-            hold.is_exact = is_exact;
+        if let Some(files) = deletions.find(deletion.id).and_then(|it| it.files.as_mut()) {
+            files.is_exact = is_exact;
         }
     }
 }
@@ -321,31 +324,31 @@ pub(crate) fn remove_expired(engine: &Engine, aof: &Aof) {
         // The list's lock is released before any file is removed.
         let trimmed = engine.diagnostics.deletions.lock().trim();
         let Some(deletion) = trimmed else { break };
-        if let Some(hold) = deletion.hold {
-            remove(&hold.dir);
+        if let Some(files) = deletion.files {
+            remove(&files.dir);
         }
     }
-    let holds = held(engine);
-    if holds.is_empty() {
+    let all = with_files(engine);
+    if all.is_empty() {
         return;
     }
     follow(&aof.state(), engine);
 
     let runtime = engine.runtime();
     let now_s = engine.host.now().unix_ms / 1000;
-    let mut kept = Vec::new();
-    for (deletion, hold) in holds {
+    let mut staying = Vec::new();
+    for (deletion, files) in all {
         let age_s = now_s - deletion.last_s;
         let has_expired = age_s >= runtime.settings.backup.recovery_hold_s && !deletion.is_busy();
-        let is_over = has_expired || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.dir));
+        let is_over = has_expired || (age_s >= MARKED_AFTER_S && !disk::may_exist(&files.dir));
         if is_over && release(engine, deletion.id) {
             continue;
         }
-        kept.push((deletion, hold));
+        staying.push((deletion, files));
     }
-    // One hold is released at a time. The next call measures the free space again.
-    if let Some((oldest, _)) = kept.first()
-        && lacks_space(&runtime.settings, kept.iter().map(|(_, hold)| &hold.dir))
+    // One directory is released at a time. The next call measures the free space again.
+    if let Some((oldest, _)) = staying.first()
+        && lacks_space(&runtime.settings, staying.iter().map(|(_, files)| &files.dir))
     {
         release(engine, oldest.id);
         let what = oldest.summary();
@@ -357,37 +360,37 @@ pub(crate) fn remove_expired(engine: &Engine, aof: &Aof) {
 
 /// Removes the files retained to undo a deletion. Returns false if none are retained any more.
 fn release(engine: &Engine, id: u64) -> bool {
-    let Some(hold) = take_hold(engine, id) else { return false };
-    remove(&hold.dir);
+    let Some(files) = take_files(engine, id) else { return false };
+    remove(&files.dir);
     true
 }
 
 /// Whether the files retained to undo deletions take space that the server may need for its own
 /// files.
-fn lacks_space<'p>(settings: &Settings, holds: impl Iterator<Item = &'p PathBuf>) -> bool {
+fn lacks_space<'p>(settings: &Settings, all: impl Iterator<Item = &'p PathBuf>) -> bool {
     let size = |path: PathBuf| disk::metadata(&path).ok().map(|file| (file.inode, file.bytes));
     let live = paths_in(&settings.append_dir).into_iter().chain([settings.dbfilename.clone()]);
     let live = BTreeMap::from_iter(live.filter_map(size));
-    let held = BTreeMap::from_iter(holds.flat_map(|dir| paths_in(dir)).filter_map(size));
+    let sizes = BTreeMap::from_iter(all.flat_map(|dir| paths_in(dir)).filter_map(size));
     // A held file takes space of its own only once the server has replaced it.
     let extra: u64 =
-        held.iter().filter(|(inode, _)| !live.contains_key(inode)).map(|it| it.1).sum();
+        sizes.iter().filter(|(inode, _)| !live.contains_key(inode)).map(|it| it.1).sum();
     let Ok(space) = disk::space(&settings.dir) else { return false };
-    // The notes of a hold are a few lines. Releasing it for those would free nothing.
+    // The notes of a recovery directory are a few lines. Releasing it for those would free nothing.
     extra > 64 << 10 && space.free < extra + live.values().sum::<u64>()
 }
 
-fn give_up(hold: &Hold, error: &io::Error) {
+fn give_up(files: &RecoveryFiles, error: &io::Error) {
     log::warning(&format!(
         "A mass deletion cannot be undone: holding its files failed: {}",
         reason(error)
     ));
-    remove(&hold.dir);
+    remove(&files.dir);
 }
 
 /// Removes a directory of AOF files that are no longer needed for an undo.
 pub(crate) fn remove(dir: &Path) {
-    // `about` is removed first and durably, so that a partly removed hold never looks whole.
+    // `about` is removed first and durably, so that a partly removed directory never looks whole.
     let ended = match disk::remove(&dir.join(ABOUT)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => disk::sync_directory(dir),

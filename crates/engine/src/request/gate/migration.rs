@@ -1,16 +1,16 @@
 //! Keys and slots that are being moved to another server: commands that may write them wait.
 //!
 //! The gate tests one counter, then the slots about to change owner, then the reference-counted
-//! names of keys that MIGRATE holds. A hold applies to the name in every database: a command that
-//! names another database (COPY, MOVE, a SELECT in a transaction) is then held too, which costs it
+//! names of keys that MIGRATE has paused. A pause applies to the name in every database: a command that
+//! names another database (COPY, MOVE, a SELECT in a transaction) is then paused too, which costs it
 //! a wait and nothing else. The map holds at most the keys of [`crate::state::migrations::AT_ONCE`]
 //! commands. A command that waits is tried again when a move ends.
 //!
-//! A hold on a key expires after five seconds, so an unresponsive target cannot block writers
+//! A pause on a key expires after five seconds, so an unresponsive target cannot block writers
 //! indefinitely. A later write triggers the key's watch, and the key is sent again.
 //!
-//! A slot is held for as long as the hand-over takes. Scripts may write keys that they do not declare, so they wait for
-//! every hold.
+//! A slot is paused for as long as the hand-over takes. Scripts may write keys that they do not declare, so they wait for
+//! every pause.
 //!
 //! The map's mutex is a leaf lock.
 
@@ -25,41 +25,41 @@ use super::checks::{disk_error, may_write};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
-use crate::state::migrations::Held;
+use crate::state::migrations::Paused;
 use crate::state::registry::Row;
 use crate::state::wait;
 
 impl Engine {
-    /// Holds back writes to these slots. On return, no such write is in progress.
-    pub fn hold_slots(&self, slots: impl Iterator<Item = u16>) {
-        let mut held = self.migrations.held();
+    /// Pauses writes to these slots. On return, no such write is in progress.
+    pub fn pause_slots(&self, slots: impl Iterator<Item = u16>) {
+        let mut paused = self.migrations.paused();
         for slot in slots {
-            held.slots.insert(slot);
+            paused.slots.insert(slot);
         }
-        drop(held);
-        self.migrations.holding.fetch_add(1, Ordering::AcqRel);
+        drop(paused);
+        self.migrations.pausing.fetch_add(1, Ordering::AcqRel);
         self.shards.barrier();
     }
 
     /// Makes reads of these migrating slots wait, in addition to writes.
-    pub fn hold_reads(&self, slots: impl Iterator<Item = u16>) {
-        let mut held = self.migrations.held();
+    pub fn pause_reads(&self, slots: impl Iterator<Item = u16>) {
+        let mut paused = self.migrations.paused();
         for slot in slots {
-            held.granted.insert(slot);
+            paused.granted.insert(slot);
         }
     }
 
     /// Resumes writes to these slots.
-    pub fn release_slots(&self, slots: impl Iterator<Item = u16>) {
-        // A command routed by the old map may find the hold gone. It must pass the gate again.
+    pub fn resume_slots(&self, slots: impl Iterator<Item = u16>) {
+        // A command routed by the old map may find the pause gone. It must pass the gate again.
         self.shards.raise_version();
-        let mut held = self.migrations.held();
+        let mut paused = self.migrations.paused();
         for slot in slots {
-            held.slots.remove(slot);
-            held.granted.remove(slot);
+            paused.slots.remove(slot);
+            paused.granted.remove(slot);
         }
-        drop(held);
-        self.migrations.holding.fetch_sub(1, Ordering::AcqRel);
+        drop(paused);
+        self.migrations.pausing.fetch_sub(1, Ordering::AcqRel);
         self.send_to_all(|| Message::Wake);
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn before_ask(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result<
     if !settings.append_only || !may_write(cx, row, args) {
         return Ok(());
     }
-    if engine.migrations.hold_any() && touches(cx, row, args) {
+    if engine.migrations.pauses_any() && touches(cx, row, args) {
         return Err(Stop::Wait(&wait::MIGRATION));
     }
     match engine.saves.aof_error().and_then(|_| disk_error(engine, settings)) {
@@ -88,10 +88,14 @@ pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     if !writes && !cx.engine.cluster.is_on() {
         return false;
     }
-    let held = cx.engine.migrations.held();
+    let paused = cx.engine.migrations.paused();
     let now_ms = cx.worker.now.steady_ms;
     let waits = |row: &Row, args: &[&[u8]]| {
-        if writes { names_held(&held, now_ms, row, args) } else { names_granted(&held, row, args) }
+        if writes {
+            names_paused(&paused, now_ms, row, args)
+        } else {
+            names_granted(&paused, row, args)
+        }
     };
     if row.spec.special != Special::Exec {
         return waits(row, args);
@@ -100,24 +104,24 @@ pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     queue.into_iter().any(|queued| waits(cx.engine.registry.row(queued.row), &queued.args()))
 }
 
-fn names_granted(held: &Held, row: &Row, args: &[&[u8]]) -> bool {
+fn names_granted(paused: &Paused, row: &Row, args: &[&[u8]]) -> bool {
     let mut found = false;
-    each_key(&row.spec, args, |at, _| found |= held.granted.contains(slot_of(args[at])));
+    each_key(&row.spec, args, |at, _| found |= paused.granted.contains(slot_of(args[at])));
     found
 }
 
-fn names_held(held: &Held, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {
+fn names_paused(paused: &Paused, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {
     // A script may write keys that it does not declare.
     let anywhere =
         row.spec.flags.contains(Flags::WRITE) && row.spec.flags.intersects(Flags::BEYOND_KEYS);
     if anywhere || row.spec.group == Group::Scripting {
-        return !held.slots.is_empty() || held.keys.values().any(|one| one.until_ms > now_ms);
+        return !paused.slots.is_empty() || paused.keys.values().any(|one| one.until_ms > now_ms);
     }
     let mut found = false;
     each_key(&row.spec, args, |at, flags| {
         let name = args[at];
-        let moves = || held.keys.get(name).is_some_and(|one| one.until_ms > now_ms);
-        let slot_moves = || !held.slots.is_empty() && held.slots.contains(slot_of(name));
+        let moves = || paused.keys.get(name).is_some_and(|one| one.until_ms > now_ms);
+        let slot_moves = || !paused.slots.is_empty() && paused.slots.contains(slot_of(name));
         found |= !flags.contains(KeyFlags::NOT_KEY) && (moves() || slot_moves());
     });
     found
