@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::clients::ClientInfo;
-use crate::state::leader_term::HeldOutput;
+use crate::state::group::leader_term::HeldOutput;
 use crate::state::mailbox::Push;
 use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};

@@ -21,7 +21,8 @@ use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
 use crate::state::config::RuntimeConfig;
-use crate::state::leader_term::LeaderTerm;
+use crate::state::group::leader_term::LeaderTerm;
+use crate::state::group::view::GroupView;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
@@ -74,16 +75,10 @@ pub struct Worker {
     pub follows: bool,
     /// The role version at which `follows` was read.
     pub role_version: u64,
-    /// The rules of synchronous replication apply to this worker's clients.
-    pub(crate) is_in_group: bool,
-    /// The term in which this server leads its group, if it does.
-    pub(crate) leader_term: Option<Arc<LeaderTerm>>,
-    /// The lease of `leader_term` has held since the current batch arrived.
-    pub(crate) has_lease: bool,
+    /// Set while the rules of synchronous replication apply to this worker's clients.
+    pub(crate) group: Option<GroupView>,
     /// The end of this batch's last record. Asking the log would read a cache line that all writers change.
     pub(crate) known_log_end: Option<u64>,
-    /// The current client has output that waits for a majority.
-    pub(crate) is_output_held: bool,
     /// Keys with an expiry that clients wrote to this replica.
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
@@ -205,11 +200,8 @@ impl Worker {
             errors: Vec::new(),
             follows: false,
             role_version: 0,
-            is_in_group: false,
-            leader_term: None,
-            has_lease: false,
+            group: None,
             known_log_end: None,
-            is_output_held: false,
             own_keys: OwnKeys::default(),
             source: Source::Clients,
             turn_ends_us: 0,
@@ -402,50 +394,52 @@ impl Worker {
             self.role_version = version;
             self.follows = engine.primary_link.is_on();
         }
-        self.is_in_group = engine.group.is_on() && !self.is_replaying();
-        if self.is_in_group {
-            self.take_leader_term(engine);
+        if engine.group.is_on() && !self.is_replaying() {
+            self.group.get_or_insert_default().refresh(&engine.group);
+        } else if self.group.is_some() {
+            self.group = None;
         }
     }
 
-    #[inline(never)]
-    fn take_leader_term(&mut self, engine: &Engine) {
-        if self.leader_term.as_ref().is_none_or(|leader_term| leader_term.is_over()) {
-            self.leader_term =
-                engine.group.leader_term().filter(|leader_term| !leader_term.is_over());
-            self.has_lease = false;
-        }
+    /// Whether the rules of synchronous replication apply to this worker's clients.
+    #[inline]
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.group.is_some()
     }
 
-    /// Tests the lease by a fresh reading of the clock.
-    pub(crate) fn test_lease(&mut self, engine: &Engine) {
-        let now = engine.host.boot_time();
-        let until = self.leader_term.as_ref().map(|it| it.lease_until.load(Ordering::SeqCst));
-        self.has_lease = until.is_some_and(|until| now < until);
+    /// The term in which this server leads its group, if it does.
+    #[inline]
+    pub(crate) fn leader_term(&self) -> Option<&Arc<LeaderTerm>> {
+        self.group.as_ref()?.leader_term.as_ref()
+    }
+
+    /// Whether this server leads its group, with a lease that has held since the current batch arrived.
+    #[inline]
+    pub(crate) fn has_lease(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.has_lease)
     }
 
     /// The number of databases that may get data. In a group, all members must have them.
     #[inline]
     pub(crate) fn writable_databases(&self) -> DbIndex {
-        match &self.leader_term {
-            Some(leader_term) if self.is_in_group => {
+        match self.leader_term() {
+            Some(leader_term) => {
                 self.runtime.databases.min(leader_term.databases.load(Ordering::Relaxed))
             }
-            _ => self.runtime.databases,
+            None => self.runtime.databases,
         }
     }
 
     /// Whether this server is in a group that it does not lead, so that it must not change data.
     #[inline]
     pub(crate) fn lacks_lead(&self) -> bool {
-        self.is_in_group && (self.follows || self.leader_term.is_none())
+        self.is_in_group() && (self.follows || self.leader_term().is_none())
     }
 
     /// Whether this server leads a group whose membership does not let it serve a slot.
     #[inline]
     pub(crate) fn is_barred_from(&self, slot: u16) -> bool {
-        self.is_in_group
-            && self.leader_term.as_ref().is_some_and(|leader_term| !leader_term.serves(slot))
+        self.leader_term().is_some_and(|leader_term| !leader_term.serves(slot))
     }
 
     /// Whether another server decides about expiry: a primary, or the leader of the group.
@@ -459,7 +453,7 @@ impl Worker {
     pub(crate) fn is_read_only(&self) -> bool {
         self.follows
             && !self.is_replaying()
-            && (self.runtime.settings.replica.read_only || self.is_in_group)
+            && (self.runtime.settings.replica.read_only || self.is_in_group())
     }
 
     /// Whether the commands come from the primary or a file.

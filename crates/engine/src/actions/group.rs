@@ -13,7 +13,7 @@ use ochre_replication::group::{Facts, Machine, NodeId};
 
 use crate::engine::Engine;
 use crate::state::group::HeldMessage;
-use crate::state::leader_term::{CommitPoint, LeaderTerm, Outcome};
+use crate::state::group::leader_term::{CommitPoint, LeaderTerm, Outcome};
 use crate::state::mailbox::Message;
 use crate::state::replicas::GroupLink;
 

@@ -15,7 +15,7 @@ use ochre_replication::group::{Address, Config, ConnectedReplica, MARK, Membersh
 use super::failover::update_replicaof;
 use super::{backlog, group, history};
 use crate::engine::Engine;
-use crate::state::leader_term::{CommitPoint, LeaderTerm};
+use crate::state::group::leader_term::{CommitPoint, LeaderTerm};
 use crate::state::mailbox::Message;
 use crate::state::primary_link::Primary;
 

@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
-use crate::state::leader_term::LeaderTerm;
+use crate::state::group::leader_term::LeaderTerm;
 use crate::state::mailbox::{Push, Pusher};
 
 /// Bit of notify-keyspace-events: publish on `__keyspace@<db>__:<key>`.

@@ -330,7 +330,7 @@ fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
     let is_back = |view: &View| view.is_mine(slot) || view.importing.contains_key(&slot);
     let keeps_keys = worker.leaves_data_alone()
         || engine.cluster.imports_slot(slot)
-        || super::group::keeps_slot(engine, slot)
+        || super::slot_membership::keeps_slot(engine, slot)
         || is_back(&handle.view());
 
     let is_over = if keeps_keys {

@@ -10,9 +10,9 @@
 pub mod data;
 pub mod export;
 pub mod gather;
-pub mod group;
 pub mod moves;
 pub mod route;
+pub mod slot_membership;
 pub(crate) mod usage;
 
 use std::sync::Arc;

@@ -247,7 +247,7 @@ fn decide(
     // The source of an atomic migration writes to slots that this node does not own yet.
     if let Some(import) = cx.session.import.as_ref().filter(|it| it.has(slot) && !it.is_over()) {
         // In a later term, the group may have got these slots by another move.
-        let term = cx.worker.leader_term.as_ref().map(|leader_term| leader_term.term);
+        let term = cx.worker.leader_term().map(|leader_term| leader_term.term);
         let is_current = import.parties.get().is_none_or(|it| Some(it.own.term) == term);
         return if is_current { Ok(()) } else { Err(NOT_SETTLED.into()) };
     }

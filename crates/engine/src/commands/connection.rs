@@ -95,7 +95,7 @@ fn ping(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     match args {
         [_] => cx.reply().pong(),
         [_, message] if cx.worker.is_replaying() => {
-            super::replication::group::replay_ping(cx, message)?;
+            super::replication::votes::replay_ping(cx, message)?;
         }
         [_, message] => cx.reply().bulk(message),
         _ => return Err(ochre_command::outcome::wrong_arity(row.spec.name)),

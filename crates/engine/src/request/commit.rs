@@ -82,7 +82,8 @@ fn commit_with_pushes(
     }
 
     // A PUBLISH tells of data only if its client has used some.
-    let tells_of_data = worker.is_output_held || locked.ids().next().is_some();
+    let tells_of_data = worker.group.as_ref().is_some_and(|group| group.is_output_held)
+        || locked.ids().next().is_some();
     let leader_term = group::leader_term_of_commit(engine).filter(|_| tells_of_data);
 
     let pushes = worker.work.pushes.take();

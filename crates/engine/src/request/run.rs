@@ -369,7 +369,7 @@ fn run_data<'a>(
     }
 
     commit(engine, cx.worker, &mut locked, cx.session.db);
-    if cx.worker.is_in_group {
+    if cx.worker.is_in_group() {
         cx.session.held.cover(engine.group.last_changes.of(&locked));
     }
 

@@ -31,7 +31,7 @@ use ochre_os::process::Local;
 use ochre_resp::Output;
 use smallvec::{SmallVec, smallvec};
 
-use crate::state::leader_term::LeaderTerm;
+use crate::state::group::leader_term::LeaderTerm;
 use crate::state::tracking::{Cause, Names};
 use crate::state::transfer::{SnapshotFile, StreamReader};
 

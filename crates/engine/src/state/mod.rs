@@ -15,8 +15,6 @@ pub mod failover;
 pub mod group;
 pub mod history;
 pub mod hotkeys;
-pub(crate) mod last_changes;
-pub mod leader_term;
 pub mod loading;
 pub mod mailbox;
 pub mod migrate_round;

@@ -1,12 +1,12 @@
 //! Output that waits for another loop's fsync, or for a majority of the group
-//! ([`ochre_engine::state::leader_term`]).
+//! ([`ochre_engine::state::group::leader_term`]).
 //!
 //! Each iteration sets a commit point for the new output of the listed connections, and sends what
 //! has become committed. If the outcome of a command is unknown, its connection is closed: a client
 //! would take an error for "not done".
 
 use ochre_base::clock::BootTime;
-use ochre_engine::state::leader_term::Outcome;
+use ochre_engine::state::group::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::wait::Wakeup;
 

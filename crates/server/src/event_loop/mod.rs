@@ -63,7 +63,7 @@ use self::connections::{Connections, Presence};
 use crate::event_loop::connection::{Connection, Next, Traffic};
 use crate::event_loop::schedule::{ParkedTasks, Schedule};
 use crate::link::Services;
-use crate::link::group::GroupSwitch;
+use crate::link::members::GroupSwitch;
 use crate::persist::aof::{Aof, FlushAttempted};
 use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;

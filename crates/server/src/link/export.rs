@@ -15,8 +15,8 @@ use std::time::Duration;
 use ochre_cluster::View;
 use ochre_command::ReplyError;
 use ochre_engine::cluster::export::Exporter;
-use ochre_engine::cluster::group;
 use ochre_engine::cluster::moves::{lost_partner, push_syncslots};
+use ochre_engine::cluster::slot_membership;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
 use ochre_engine::state::slot_migration::{CANCELLED, Move, Parties, State};
@@ -235,7 +235,7 @@ impl Export {
         ];
         words.extend(ranges.iter().map(String::as_str));
 
-        let own = group::party(self.engine, &job).map_err(ExportError::Group)?;
+        let own = slot_membership::party(self.engine, &job).map_err(ExportError::Group)?;
         let own_text = own.map(|own| own.to_string());
         words.extend(own_text.iter().flat_map(|text| ["GROUP", text]));
 
@@ -480,7 +480,7 @@ impl Export {
             return Err(ExportError::Cancelled);
         }
 
-        if !group::record(self.engine, &self.job) {
+        if !slot_membership::record(self.engine, &self.job) {
             return Err(ExportError::NotSettled);
         }
         self.send_control("FAILOVER-GRANTED")?;

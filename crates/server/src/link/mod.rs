@@ -16,7 +16,7 @@ mod connection;
 mod error;
 pub(crate) mod export;
 pub(crate) mod gather;
-pub(crate) mod group;
+pub(crate) mod members;
 pub(crate) mod migrate;
 pub(crate) mod node;
 mod pseudo_client;
@@ -32,7 +32,7 @@ use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::lazyfree::{self, LazyFree};
 
-use self::group::GroupSwitch;
+use self::members::GroupSwitch;
 use crate::persist::aof::Aof;
 use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;
@@ -65,7 +65,7 @@ impl Services {
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     safety_copy::report_existing(engine);
-    group::configure(engine, services, &engine.settings());
+    members::configure(engine, services, &engine.settings());
     let (lazy_free, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || {

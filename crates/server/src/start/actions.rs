@@ -18,7 +18,7 @@ use ochre_engine::state::slot_migration::Side;
 use ochre_engine::state::snapshots::Work;
 
 use super::host::Process;
-use crate::link::group;
+use crate::link::members;
 use crate::persist::aof::rewrite::After;
 use crate::process::{allocator, container, crash, enter_dir, instance, log, open_files, reason};
 use crate::sockets::tls::Tls;
@@ -285,7 +285,7 @@ fn note_writable(change: &Change<'_>) {
 /// Passes the settings to the parts that keep their own copy of some.
 fn configure(&Change { process, engine, settings }: &Change<'_>) {
     process.links.identity.configure(engine, settings);
-    group::configure(engine, process.links, settings);
+    members::configure(engine, process.links, settings);
     crash::configure(settings.crash_log);
     log::configure(settings);
 }

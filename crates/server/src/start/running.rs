@@ -23,7 +23,7 @@ use ochre_os::sync::Mutex;
 use crate::cluster::driver::Driver;
 use crate::event_loop::defrag::Defragmenter;
 use crate::event_loop::{Balancer, EventLoop, LoopInbox, LoopPoll, Shared, ThreadPool};
-use crate::link::group::GroupSwitch;
+use crate::link::members::GroupSwitch;
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, recovery_files};
 use crate::persist::backup::Backups;

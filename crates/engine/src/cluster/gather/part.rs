@@ -168,7 +168,7 @@ fn served_ranges(
     let (low, high) = scope.slots().into_inner();
     let clipped = view.me().ranges.iter().map(|(first, last)| (low.max(*first), high.min(*last)));
     let owned = clipped.filter(|(first, last)| first <= last);
-    if granted.is_none() && !cx.worker.is_in_group {
+    if granted.is_none() && !cx.worker.is_in_group() {
         return owned.collect();
     }
 

@@ -42,7 +42,7 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::slot_migration::Side;
 
-mod group;
+mod membership_guard;
 mod moves;
 mod rebalance;
 mod replicate;
@@ -374,10 +374,10 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "syncslots" if cx.outer_locks.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
         }
-        _ if let Some(error) = group::refusal(cx.engine, row.spec.name, args, &view) => {
+        _ if let Some(error) = membership_guard::refusal(cx.engine, row.spec.name, args, &view) => {
             return Err(error);
         }
-        "addslots" | "addslotsrange" => return group::add_slots(cx, args, row),
+        "addslots" | "addslotsrange" => return membership_guard::add_slots(cx, args, row),
         "setslot" => return replicate::set_slot(cx, args, row),
         "migrateslots" => return moves::migrate(cx, args, &view),
         "cancelslotmigrations" => return moves::cancel(cx),

@@ -13,8 +13,8 @@ use ochre_replication::group::Party;
 
 use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
-use crate::cluster::group;
 use crate::cluster::moves::{DEMOTED, FLUSHED, abort, push_syncslots, refuse};
+use crate::cluster::slot_membership;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::clients::FLAG_SLOT_IMPORT;
@@ -318,14 +318,14 @@ fn take_slots(engine: &'static Engine, import: &Arc<Move>) {
         return claim_slots(engine, job);
     }
     let work = move || {
-        if group::record(engine, &job) {
+        if slot_membership::record(engine, &job) {
             claim_slots(engine, job);
         } else {
-            group::give_up_import(engine, &job, "No majority has confirmed the import");
+            slot_membership::give_up_import(engine, &job, "No majority has confirmed the import");
         }
     };
     if let Err(error) = engine.host.spawn_blocking("slot-import", Box::new(work)) {
-        group::give_up_import(engine, import, &error.to_string());
+        slot_membership::give_up_import(engine, import, &error.to_string());
     }
 }
 
@@ -398,7 +398,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     let job =
         Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, source, me.id, now_s));
 
-    let own = group::party(engine, &job)?;
+    let own = slot_membership::party(engine, &job)?;
     match (own, partner) {
         (Some(own), Some(partner)) => _ = job.parties.set(Parties { own, partner }),
         (None, None) => {}

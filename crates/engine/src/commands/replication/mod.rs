@@ -9,9 +9,9 @@
 //! roles.
 
 mod failover;
-pub(super) mod group;
 mod primary;
 mod replica;
+pub(super) mod votes;
 
 use ochre_command::spec::{Categories, Flags, Group, Special};
 

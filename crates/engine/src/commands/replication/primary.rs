@@ -15,7 +15,7 @@ use ochre_replication::group::Status;
 use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
-use super::group;
+use super::votes;
 use crate::actions::failover::update_replicaof;
 use crate::actions::group::{record_acks, record_receipt};
 use crate::actions::{backlog, history, replication, restart};
@@ -37,7 +37,7 @@ const NO_LINK: ReplyError =
     ReplyError::fixed("NOMASTERLINK Can't SYNC while not connected with my master");
 
 pub(super) fn sync(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    group::admit(cx)?;
+    votes::admit(cx)?;
     begin(cx, false)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     // Read the epoch before the history and the term, so that a concurrent change leaves this replica
     // outdated.
     let epoch = engine.history.epoch();
-    group::admit(cx)?;
+    votes::admit(cx)?;
     // A cluster node that is still cut off learns from this, too.
     compare(cx, args[1], from.flatten())?;
     if is_cut_off(cx) {
@@ -260,13 +260,13 @@ fn become_replica(
         has_diverged: false.into(),
         write_limit: NO_LIMIT.into(),
         supports_failover: announced.wants.reader.reads_valkey(),
-        group_link: group::link_of(cx),
+        group_link: votes::link_of(cx),
     });
 
     let rdb_only = announced.rdb_only;
     let feed_source = if from.is_some() { FeedSource::Log } else { FeedSource::Nothing };
     info.set_flag(FLAG_REPLICA, true);
-    group::close_older_links(cx.engine, &replica);
+    votes::close_older_links(cx.engine, &replica);
     cx.engine.replicas.add(Arc::clone(&replica));
     let took_ms = cx.worker.now.steady_ms;
     let state = ReplicaState {
@@ -293,12 +293,12 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     if let [_, word, request] = args
         && (is(word, "vote") || is(word, "heartbeat"))
     {
-        return group::answer(cx, is(word, "vote"), request);
+        return votes::answer(cx, is(word, "vote"), request);
     }
     if let [_, word, question] = args
         && is(word, "move")
     {
-        return group::answer_about_move(cx, question);
+        return votes::answer_about_move(cx, question);
     }
 
     let mut is_silent = false;

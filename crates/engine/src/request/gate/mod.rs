@@ -10,9 +10,9 @@
 //! To add a reason, add a row to [`RULES`] and its check to [`checks`] or [`script`].
 
 mod checks;
-mod group;
 mod migration;
 mod script;
+mod sync;
 
 use std::sync::atomic::Ordering;
 
@@ -52,7 +52,7 @@ const STREAM_SCRIPT: Origins = 1 << 5;
 const RULES: &[Rule] = &[
     //   check                      applies to              armed while
     rule(checks::killed,            CLIENT,                 is_killed),
-    rule(group::unproven,           CLIENT,                 |cx| cx.session.info.has_flag(FLAG_UNPROVEN)),
+    rule(sync::unproven,            CLIENT,                 |cx| cx.session.info.has_flag(FLAG_UNPROVEN)),
     rule(checks::unread_output,     CLIENT,                 |cx| !cx.session.access.authenticated),
     form(checks::arity,             CLIENT | STREAM),
     form(checks::not_replicable,    STREAM),
@@ -79,14 +79,14 @@ const RULES: &[Rule] = &[
     rule(script::declared_flags,    SCRIPT_START,           |cx| !cx.worker.is_replaying()),
     rule(script::out_of_memory,     SCRIPT,                 |cx| cx.worker.is_out_of_memory),
     rule(checks::loading,           CLIENT,                 may_load),
-    rule(group::missing_database,   CLIENT | EXEC | SCRIPT, |cx| cx.worker.is_in_group),
+    rule(sync::missing_database,    CLIENT | EXEC | SCRIPT, |cx| cx.worker.is_in_group()),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
     rule(checks::no_database,       STREAM | EXEC,          |cx| cx.session.db >= cx.runtime().databases),
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.pauses_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
-    rule(group::back_pressure,      CLIENT,                 |cx| cx.worker.is_in_group || cx.runtime().settings.backpressure_bytes > 0),
-    rule(group::majority,           CLIENT,                 |cx| cx.worker.is_in_group),
+    rule(sync::back_pressure,       CLIENT,                 |cx| cx.worker.is_in_group() || cx.runtime().settings.backpressure_bytes > 0),
+    rule(sync::majority,            CLIENT,                 |cx| cx.worker.is_in_group()),
 ];
 
 fn is_killed(cx: &Context<'_>) -> bool {
@@ -180,8 +180,8 @@ impl Gate {
         if cx.worker.is_replaying() {
             return Self::arm(cx, STREAM);
         }
-        if cx.worker.is_in_group {
-            cx.worker.test_lease(cx.engine);
+        if let Some(group) = &mut cx.worker.group {
+            group.test_lease(cx.engine.host.boot_time());
         }
         let session = &cx.session;
         let gets_pushes =

@@ -21,7 +21,7 @@ use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
-use ochre_engine::state::leader_term::AofProgress;
+use ochre_engine::state::group::leader_term::AofProgress;
 use ochre_os::sync::Mutex;
 
 use super::Aof;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use ochre_base::clock::{BootTime, Millis};
 use ochre_config::Settings;
 use ochre_engine::actions::{backlog, group, membership};
-use ochre_engine::cluster::group::SlotKeeper;
+use ochre_engine::cluster::slot_membership::SlotKeeper;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::group::config_of;
 use ochre_engine::state::pause::Pause;

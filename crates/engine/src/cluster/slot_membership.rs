@@ -19,7 +19,7 @@ use ochre_replication::group::{Machine, OpenMove, Party, Slots};
 use super::data::foreign_slots;
 use crate::actions::{group, membership};
 use crate::engine::Engine;
-use crate::state::leader_term::Outcome;
+use crate::state::group::leader_term::Outcome;
 use crate::state::pause::Pause;
 use crate::state::slot_migration::{Move, Side};
 

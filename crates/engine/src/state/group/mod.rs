@@ -1,8 +1,19 @@
 //! The shared state of synchronous replication: the group's state machine, and what the event loops
 //! need of it without its lock. [`crate::actions::group`] is the one way to the machine.
 //!
+//! All of the group's state is in this directory:
+//!
+//! - [`Group`]: what all threads share;
+//! - [`leader_term`]: the lease and the commit offset of one term, and the output that waits for it;
+//! - [`last_changes`]: the offset of the last write to each shard, which is all that a read waits for;
+//! - [`view`]: one worker's copy of what its commands need.
+//!
 //! Locks: the machine's comes after the shards, the AOF and the lineage, and before the log. Nothing
 //! slow happens under it, so heartbeats are answered during a slow command or a slow fsync.
+
+pub(crate) mod last_changes;
+pub mod leader_term;
+pub(crate) mod view;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,9 +28,9 @@ use ochre_config::snapshot::AppendSync;
 use ochre_os::sync::{Condvar, Mutex};
 use ochre_replication::group::{Config, Machine, Membership};
 
+use self::last_changes::LastChanges;
+use self::leader_term::{CommitPoint, LeaderTerm};
 use super::config::databases_of;
-use super::last_changes::LastChanges;
-use super::leader_term::{CommitPoint, LeaderTerm};
 
 /// This server's part in synchronous replication.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use super::{Request, Stop, Verdict};
 use crate::actions::group;
 use crate::context::Context;
 use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN};
+use crate::state::group::view::GroupView;
 use crate::state::registry::{Row, Run};
 use crate::state::wait;
 
@@ -70,7 +71,7 @@ pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     // Only earlier writes count, so a long pipeline cannot starve another client.
     let end = cx.worker.known_log_end.unwrap_or_else(|| cx.engine.log.end());
     let end = end.min(queued_at_offset.unwrap_or(u64::MAX));
-    let leader_term = cx.worker.leader_term.as_ref().filter(|_| cx.worker.is_in_group);
+    let leader_term = cx.worker.leader_term();
     let bound = cx.runtime().settings.backlog_bytes.min(UNCOMMITTED_MAX);
     let has_room = || {
         end <= cx.engine.replicas.write_limit.load(SeqCst)
@@ -90,7 +91,7 @@ pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
         cx.engine.replicas.backpressure_waits.fetch_add(1, Relaxed);
     }
     cx.session.held.queued_at_offset = Some(end);
-    let lacks_lease = cx.worker.is_in_group && !cx.worker.has_lease;
+    let lacks_lease = cx.worker.is_in_group() && !cx.worker.has_lease();
     Err(if lacks_lease { without_lease(cx) } else { Stop::Wait(&wait::REPLICATION_LAG) })
 }
 
@@ -139,14 +140,14 @@ pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if cx.worker.follows {
         return Ok(());
     }
-    match &cx.worker.leader_term {
-        Some(leader_term) if cx.worker.has_lease => {
+    match &mut cx.worker.group {
+        Some(GroupView { leader_term: Some(leader_term), has_lease: true, is_output_held }) => {
             if reads_named_keys(row) {
                 cx.session.held.mark_read(leader_term);
             } else {
                 cx.session.held.mark(leader_term);
             }
-            cx.worker.is_output_held = true;
+            *is_output_held = true;
             Ok(())
         }
         _ => Err(without_lease(cx)),
@@ -175,9 +176,11 @@ fn other_command(cx: &mut Context<'_>, row: &Row) -> Verdict {
     if cx.session.held.is_lost() {
         return Err(Stop::Close);
     }
-    cx.worker.is_output_held = cx.session.held.is_active();
+    if let Some(group) = &mut cx.worker.group {
+        group.is_output_held = cx.session.held.is_active();
+    }
     let looks_down = row.spec.special == Special::Ping
-        && !cx.worker.has_lease
+        && !cx.worker.has_lease()
         && is_sentinel(cx)
         && group::with(cx.engine, |machine| machine.is_cut_off());
     refuse_if(looks_down, "NOSYNCREPLICAS No majority of its group answers this primary.")

@@ -7,7 +7,7 @@ use ochre_replication::group::{Address, Handshake, MARK, Membership, NoLeader, P
 use ochre_replication::lineage::Relation;
 
 use crate::actions::{group, history};
-use crate::cluster::group::has_move;
+use crate::cluster::slot_membership::has_move;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::{commit, replayed};
