@@ -1,6 +1,6 @@
 //! Fuzzes the bus codec and a cluster node with untrusted messages.
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
 use ochre_cluster::wire::Message;
 use ochre_cluster::{Config, Input, Machine};
 
@@ -16,10 +16,10 @@ pub fn check(data: &[u8]) {
         assert_eq!(Message::parse(&message.encode()).as_ref(), Ok(&message));
     }
     let now = Now {
-        unix_ms: 1_797_000_000_000,
-        steady_ms: 1_797_000_000_000,
+        unix_ms: UnixTime::from_millis(1_797_000_000_000),
+        steady_ms: SteadyTime::from_millis(1_797_000_000_000),
         unix_us: 0,
-        mono_us: 9_000_000,
+        ticks: Ticks::from_nanos(9_000_000_000),
     };
     let mut machine = Machine::new(Config::default(), Some(FILE), 1, now).expect("a valid file");
     let ip = [10, 0, 0, 7].into();

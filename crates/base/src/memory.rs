@@ -23,10 +23,10 @@ use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
+use crate::clock::SteadyTime;
 use ochre_os::process::Local;
 use ochre_os::simulation::{PROCESSES_MAX, charged_process};
 
-use crate::clock::Millis;
 use crate::padded::CachePadded;
 
 /// Number of per-thread counters, more than a server has threads. The last counter is shared.
@@ -349,15 +349,15 @@ pub fn set_limit(limit: usize) {
 #[derive(Debug, Default)]
 pub struct Gauge {
     /// The time, the total and the thread's slot at the last sum.
-    summed_at: (Millis, i64, usize),
+    summed_at: (SteadyTime, i64, usize),
     /// The rests of the other threads.
     others: i64,
 }
 
 impl Gauge {
-    /// Whether more than `limit` bytes count against `maxmemory`. `now_ms` is steady time.
+    /// Whether more than `limit` bytes count against `maxmemory`.
     #[inline]
-    pub fn exceeds(&mut self, limit: usize, now_ms: Millis) -> bool {
+    pub fn exceeds(&mut self, limit: usize, now_ms: SteadyTime) -> bool {
         if charged_process().is_some() {
             return counted() > limit;
         }
@@ -456,8 +456,8 @@ mod tests {
             sender.send(0).unwrap();
 
             let error = if step % 20 == 0 { 0 } else { 2 * STEP_MAX };
-            assert!(gauge.exceeds(counted() - error - 1, step / 20));
-            assert!(!gauge.exceeds(counted() + error, step / 20));
+            assert!(gauge.exceeds(counted() - error - 1, SteadyTime::from_millis(step / 20)));
+            assert!(!gauge.exceeds(counted() + error, SteadyTime::from_millis(step / 20)));
         }
         drop(sender);
         other.join().unwrap();

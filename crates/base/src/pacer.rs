@@ -4,9 +4,11 @@
 //! that took `t` is followed by a rest, so that both together last `t * 100 / percent`. The pacer reads no
 //! clock and never sleeps, so an event loop can put that time into its poll, and a thread can sleep until it.
 //!
-//! Expiry, defragmentation, the snapshot thread and the compressor use it, each with its own [`Pace`].
+//! Expiry, defragmentation, the snapshot thread, the compressor and the scan for prefixes use it, each with its own [`Pace`].
 
 use std::time::Duration;
+
+use crate::clock::Ticks;
 
 /// The share of time that some background work may take.
 #[derive(Debug, Clone, Copy)]
@@ -22,29 +24,29 @@ pub struct Pace {
 /// The progress of some background work against its [`Pace`]. A new pacer lets the work begin at once.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Pacer {
-    resumes_ns: u64,
+    resumes_ns: Ticks,
 }
 
 impl Pacer {
     /// The time from which the next step may run. It lies in the past while the work has time to spare.
-    pub fn resumes_ns(self) -> u64 {
+    pub fn resumes_ns(self) -> Ticks {
         self.resumes_ns
     }
 
     /// Counts a step that has ended at `now_ns`, after it took so long.
-    pub fn charge(&mut self, pace: Pace, took: Duration, now_ns: u64) {
+    pub fn charge(&mut self, pace: Pace, took: Duration, now_ns: Ticks) {
         debug_assert!((1..=100).contains(&pace.percent));
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let with_rest = |work: Duration| nanos(work).saturating_mul(100) / pace.percent;
 
-        let began_ns = now_ns.saturating_sub(nanos(took));
-        let earliest_ns = began_ns.saturating_sub(with_rest(pace.burst));
-        let resumes_ns = self.resumes_ns.max(earliest_ns).saturating_add(with_rest(took));
-        self.resumes_ns = resumes_ns.min(now_ns.saturating_add(nanos(pace.longest_rest)));
+        let began_ns = now_ns - nanos(took);
+        let earliest_ns = began_ns - with_rest(pace.burst);
+        let resumes_ns = self.resumes_ns.max(earliest_ns) + with_rest(took);
+        self.resumes_ns = resumes_ns.min(now_ns + nanos(pace.longest_rest));
     }
 
     /// Lets the next step run at `at_ns`, whatever the earlier ones have taken.
-    pub fn resume_at(&mut self, at_ns: u64) {
+    pub fn resume_at(&mut self, at_ns: Ticks) {
         self.resumes_ns = at_ns;
     }
 }
@@ -60,11 +62,11 @@ mod tests {
     /// The number of steps that run in the second after an idle one.
     fn steps_in_a_second(pace: Pace) -> u64 {
         let mut pacer = Pacer::default();
-        let mut now_ns = 1000 * MS;
+        let mut now_ns = Ticks::from_nanos(1000 * MS);
         let mut steps = 0;
-        while now_ns < 2000 * MS {
+        while now_ns < Ticks::from_nanos(2000 * MS) {
             steps += 1;
-            now_ns += MS;
+            now_ns = now_ns + MS;
             pacer.charge(pace, STEP, now_ns);
             now_ns = now_ns.max(pacer.resumes_ns());
         }
@@ -81,7 +83,11 @@ mod tests {
     #[test]
     fn a_long_step_is_followed_by_the_longest_rest_at_most() {
         let mut pacer = Pacer::default();
-        pacer.charge(Pace { longest_rest: 5 * STEP, ..QUARTER }, 100 * STEP, 100 * MS);
-        assert_eq!(pacer.resumes_ns(), 105 * MS);
+        pacer.charge(
+            Pace { longest_rest: 5 * STEP, ..QUARTER },
+            100 * STEP,
+            Ticks::from_nanos(100 * MS),
+        );
+        assert_eq!(pacer.resumes_ns().as_nanos(), 105 * MS);
     }
 }

@@ -15,6 +15,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use crate::clock::Ticks;
 use crate::memory;
 use crate::pool::{self, Denial, Loan, Request};
 
@@ -42,7 +43,7 @@ pub enum Stop {
 /// locks.
 pub trait Watch: std::fmt::Debug + Send + Sync {
     /// A reading of the monotonic clock, in nanoseconds.
-    fn now_ns(&self) -> u64;
+    fn now_ns(&self) -> Ticks;
 
     /// The reason to stop a read that has run for about `elapsed_ns`, if there is one.
     fn poll(&self, elapsed_ns: u64) -> Option<Stop>;
@@ -91,10 +92,10 @@ thread_local! {
     /// The reason for which the read has stopped. Only set inside [`stoppable`].
     static STOPPED: Cell<Option<Stop>> = const { Cell::new(None) };
     static STEPS_LEFT: Cell<usize> = const { Cell::new(STEPS) };
-    static DEADLINE_NS: Cell<u64> = const { Cell::new(u64::MAX) };
+    static DEADLINE_NS: Cell<Ticks> = const { Cell::new(Ticks::MAX) };
     static WATCH: RefCell<Option<Arc<dyn Watch>>> = const { RefCell::new(None) };
     /// The time at which the command first polled its `Watch`, in nanoseconds.
-    static FIRST_POLL_NS: Cell<Option<u64>> = const { Cell::new(None) };
+    static FIRST_POLL_NS: Cell<Option<Ticks>> = const { Cell::new(None) };
 }
 
 #[inline]
@@ -351,7 +352,7 @@ pub fn poll() -> Result<(), Stop> {
         let now_ns = watch.now_ns();
         let first_ns = FIRST_POLL_NS.get().unwrap_or(now_ns);
         FIRST_POLL_NS.set(Some(first_ns));
-        let elapsed_ns = now_ns.saturating_sub(first_ns);
+        let elapsed_ns = now_ns - first_ns;
         watch.poll(elapsed_ns).or((now_ns > DEADLINE_NS.get()).then_some(Stop::Deadline))
     });
     STOPPED.get().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
@@ -440,7 +441,7 @@ impl Deadline {
     pub fn after_ms(limit_ms: u64) -> Self {
         let now_ns = WATCH.with_borrow(|watch| Some(watch.as_ref()?.now_ns()));
         if let Some(now_ns) = now_ns.filter(|_| limit_ms > 0) {
-            DEADLINE_NS.set(now_ns.saturating_add(limit_ms.saturating_mul(1_000_000)));
+            DEADLINE_NS.set(now_ns + limit_ms.saturating_mul(1_000_000));
         }
         Self(())
     }
@@ -458,7 +459,7 @@ impl Deadline {
 
 impl Drop for Deadline {
     fn drop(&mut self) {
-        DEADLINE_NS.set(u64::MAX);
+        DEADLINE_NS.set(Ticks::MAX);
     }
 }
 
@@ -473,8 +474,8 @@ mod tests {
     struct Clock(AtomicU64);
 
     impl Watch for Clock {
-        fn now_ns(&self) -> u64 {
-            self.0.fetch_add(1_000_000, Ordering::Relaxed)
+        fn now_ns(&self) -> Ticks {
+            Ticks::from_nanos(self.0.fetch_add(1_000_000, Ordering::Relaxed))
         }
 
         fn poll(&self, elapsed_ns: u64) -> Option<Stop> {

@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{AtomicTime, Millis, MonoTime};
 use ochre_os::sync::Mutex;
 
 use crate::input::{Facts, Order, Replicated};
@@ -69,7 +69,7 @@ struct Queue {
 pub struct Handle {
     version: AtomicU64,
     /// The time until which the view is valid, in milliseconds of the monotonic clock.
-    lease: AtomicI64,
+    lease: AtomicTime<MonoTime>,
     view: Mutex<Arc<View>>,
     queue: Mutex<Queue>,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -86,7 +86,7 @@ impl Handle {
     pub fn new(view: Arc<View>, wake: Box<dyn Fn() + Send + Sync>) -> Self {
         Self {
             version: AtomicU64::new(view.version),
-            lease: AtomicI64::new(Millis::MIN),
+            lease: AtomicTime::new(MonoTime::MIN),
             view: Mutex::new(view),
             queue: Mutex::default(),
             wake,
@@ -108,12 +108,12 @@ impl Handle {
     /// counts as down. The process was then stopped for so long that another node may have taken
     /// over, unnoticed by the bus thread.
     #[inline]
-    pub fn has_lease(&self, now_ms: Millis) -> bool {
+    pub fn has_lease(&self, now_ms: MonoTime) -> bool {
         now_ms <= self.lease.load(Ordering::Acquire)
     }
 
     /// Sets the time until which the view is valid. Only the bus thread calls this.
-    pub fn renew_lease(&self, until_ms: Millis) {
+    pub fn renew_lease(&self, until_ms: MonoTime) {
         self.lease.store(until_ms, Ordering::Release);
     }
 
@@ -240,8 +240,11 @@ mod tests {
         let next = View { version: 9, ..sample() };
         handle.publish_view(Arc::new(next));
         assert_eq!((handle.version(), handle.view().version), (9, 9));
-        assert!(!handle.has_lease(0));
-        handle.renew_lease(5);
-        assert!(handle.has_lease(5) && !handle.has_lease(6));
+        assert!(!handle.has_lease(MonoTime::from_millis(0)));
+        handle.renew_lease(MonoTime::from_millis(5));
+        assert!(
+            handle.has_lease(MonoTime::from_millis(5))
+                && !handle.has_lease(MonoTime::from_millis(6))
+        );
     }
 }

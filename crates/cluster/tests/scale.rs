@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::{Millis, Now, SteadyTime, Ticks, UnixTime};
 use ochre_base::rng::Rng;
 use ochre_cluster::file::{Entry, Saved};
 use ochre_cluster::view::Node;
@@ -154,7 +154,12 @@ fn run(nodes: usize, config: &Config) -> Result<Figures, String> {
 
 fn now_of(time: Millis) -> Now {
     let ms = 1_000_000 + time;
-    Now { unix_ms: ms, steady_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
+    Now {
+        unix_ms: UnixTime::from_millis(ms),
+        steady_ms: SteadyTime::from_millis(ms),
+        unix_us: ms as u64 * 1000,
+        ticks: Ticks::from_nanos(ms as u64 * 1_000_000),
+    }
 }
 
 fn address_of(node: usize) -> IpAddr {

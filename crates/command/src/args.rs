@@ -2,6 +2,7 @@
 //!
 //! Handlers use these functions to get typed values instead of raw bytes.
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::num::{parse_f64, parse_i64};
 
 use crate::outcome::{self, ReplyError, Result};
@@ -52,7 +53,7 @@ pub fn is(arg: &[u8], word: &str) -> bool {
 }
 
 /// Converts a timeout in seconds to a deadline in milliseconds. A timeout of 0 gives `None`.
-pub fn deadline(arg: &[u8], now_ms: i64) -> Result<Option<i64>> {
+pub fn deadline(arg: &[u8], now_ms: SteadyTime) -> Result<Option<SteadyTime>> {
     let seconds = parse_f64(arg).ok_or(outcome::TIMEOUT_NOT_FLOAT)?;
     let ms = seconds * 1000.0;
     if ms > i64::MAX as f64 / 2.0 || ms.is_nan() {

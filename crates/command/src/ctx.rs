@@ -1,6 +1,6 @@
 //! A handler's context: its arguments, the locked data and the reply writer.
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, SteadyTime, UnixTime};
 use ochre_keyspace::db::Key;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::Reply;
@@ -24,7 +24,7 @@ pub struct Block {
     /// The type of value that can serve the command.
     pub wants: Type,
     /// Deadline in Unix milliseconds; `None` blocks forever.
-    pub deadline: Option<i64>,
+    pub deadline: Option<SteadyTime>,
     /// The reply on timeout.
     pub on_timeout: OnTimeout,
 }
@@ -78,7 +78,7 @@ impl<'a> Ctx<'a> {
     /// The time used for expiry checks, in Unix milliseconds: see
     /// [`Env::expiry_now`](crate::data::Env::expiry_now).
     #[inline]
-    pub fn expiry_now(&self) -> i64 {
+    pub fn expiry_now(&self) -> UnixTime {
         self.data.env.expiry_now
     }
 

@@ -12,7 +12,7 @@
 
 use std::sync::LazyLock;
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
 use ochre_base::compat::{Compat, Readers};
 use ochre_base::slot_set::SlotSet;
 use ochre_config::{Config, Environment, Settings};
@@ -55,7 +55,7 @@ pub struct Env<'a> {
     pub now: Now,
     /// The time used for expiry checks, in Unix milliseconds: `now`, or 0 for replicated commands,
     /// because the primary handles expiry.
-    pub expiry_now: Millis,
+    pub expiry_now: UnixTime,
     /// Hide expired keys instead of deleting them. Set on a replica, which waits for the primary's
     /// delete.
     pub keeps_expired: bool,
@@ -89,7 +89,7 @@ impl<'a> Env<'a> {
         shards: &'a Shards,
         log: &'a ReplicationLog,
         limits: &'a Limits,
-        now_ms: Millis,
+        now_ms: UnixTime,
     ) -> Self {
         static LAZY_FREE: LazyLock<LazyFree> = LazyLock::new(LazyFree::inline);
         static SETTINGS: LazyLock<Settings> = LazyLock::new(|| {
@@ -105,9 +105,9 @@ impl<'a> Env<'a> {
             clock: AccessClock::default(),
             now: Now {
                 unix_ms: now_ms,
-                steady_ms: now_ms,
-                unix_us: now_ms as u64 * 1000,
-                mono_us: 0,
+                steady_ms: SteadyTime::from_millis(now_ms.as_millis()),
+                unix_us: now_ms.as_millis() as u64 * 1000,
+                ticks: Ticks::ZERO,
             },
             expiry_now: now_ms,
             keeps_expired: false,
@@ -126,7 +126,7 @@ impl<'a> Env<'a> {
 
     /// Whether the command comes from a log: the primary's stream, a file, or an import.
     pub fn is_replay(&self) -> bool {
-        self.is_replayed || self.expiry_now == 0
+        self.is_replayed || self.expiry_now == UnixTime::ZERO
     }
 
     /// The servers that may read a DUMP payload.
@@ -421,7 +421,7 @@ impl<'a> Data<'a> {
         key: Key<'_>,
         entry_ref: Option<EntryRef>,
         mut value: NewValue<'_>,
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
     ) {
         if let Some(large) = &self.work.large_argument
             && matches!(value, NewValue::Text(text) if std::ptr::eq(text, large.bytes.as_slice()))
@@ -468,7 +468,7 @@ impl<'a> Data<'a> {
 
     /// The absolute expiry of the key at `entry_ref`.
     #[inline]
-    pub fn expiry_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Option<Millis> {
+    pub fn expiry_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Option<UnixTime> {
         self.db_of(key).entry(entry_ref).expiry
     }
 

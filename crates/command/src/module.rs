@@ -7,6 +7,7 @@
 
 use std::any::Any;
 
+use ochre_base::clock::SteadyTime;
 use ochre_keyspace::db::{Key, NewValue, Stored};
 use ochre_keyspace::lock::Shards;
 use ochre_types::module::{ModuleAux, ModuleType, ModuleValue};
@@ -101,7 +102,7 @@ pub trait Service: Any + Send + Sync {
     fn work(&self, shards: &Shards, server: &dyn Server) -> Work;
 
     /// Whether a definition has expired by this time of the steady clock. None does on a replica.
-    fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool;
+    fn has_expired(&self, steady_ms: SteadyTime, is_primary: bool) -> bool;
 
     /// Deletes expired definitions, such as temporary indexes, and replicates their deletion. The
     /// caller holds all shards.

@@ -1,5 +1,6 @@
 //! The few things that a handler asks of the server around it.
 
+use ochre_base::clock::Ticks;
 use ochre_base::compat::Predecessor;
 
 use crate::module::{Module, Service};
@@ -24,8 +25,8 @@ pub trait Server: Sync {
     }
 
     /// A reading of the monotonic clock in nanoseconds, for time limits within a command.
-    fn ticks_ns(&self) -> u64 {
-        0
+    fn ticks_ns(&self) -> Ticks {
+        Ticks::ZERO
     }
 
     /// Whether the building of derived data, such as an index, must pause for lack of memory.

@@ -15,6 +15,8 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use ochre_base::clock::SteadyTime;
+
 use crate::http::{Request, Response};
 
 const MINUTE_MS: i64 = 60_000;
@@ -119,19 +121,19 @@ pub struct Session<U> {
     /// The user, as it was at the login.
     pub user: U,
     user_name: Vec<u8>,
-    began_ms: i64,
-    used_ms: i64,
-    changes_until_ms: i64,
+    began_ms: SteadyTime,
+    used_ms: SteadyTime,
+    changes_until_ms: SteadyTime,
 }
 
 impl<U> Session<U> {
     /// Begins or ends the time in which commands may change something.
-    pub fn allow_changes(&mut self, allowed: bool, now_ms: i64) {
+    pub fn allow_changes(&mut self, allowed: bool, now_ms: SteadyTime) {
         self.changes_until_ms = now_ms + if allowed { CHANGES_MS } else { 0 };
     }
 
     /// The remaining time in which the session may make changes, in milliseconds.
-    pub fn changes_left_ms(&self, now_ms: i64) -> i64 {
+    pub fn changes_left_ms(&self, now_ms: SteadyTime) -> i64 {
         (self.changes_until_ms - now_ms).max(0)
     }
 }
@@ -148,7 +150,13 @@ impl<U> Default for Sessions<U> {
 
 impl<U> Sessions<U> {
     /// Begins a session and returns its token. May evict another session to make room.
-    pub fn begin(&mut self, user: U, user_name: &[u8], random: [u8; 32], now_ms: i64) -> String {
+    pub fn begin(
+        &mut self,
+        user: U,
+        user_name: &[u8],
+        random: [u8; 32],
+        now_ms: SteadyTime,
+    ) -> String {
         if self.0.len() >= SESSIONS_MAX {
             self.make_room();
         }
@@ -170,7 +178,10 @@ impl<U> Sessions<U> {
         for session in self.0.values() {
             *counts.entry(&session.user_name).or_default() += 1;
         }
-        let chosen = self.0.iter().max_by_key(|(_, it)| (counts[&*it.user_name], -it.used_ms));
+        let chosen = self
+            .0
+            .iter()
+            .max_by_key(|(_, it)| (counts[&*it.user_name], std::cmp::Reverse(it.used_ms)));
         if let Some(token) = chosen.map(|(token, _)| token.clone()) {
             self.end(&token);
         }
@@ -181,7 +192,7 @@ impl<U> Sessions<U> {
     pub fn find(
         &mut self,
         token: &str,
-        now_ms: i64,
+        now_ms: SteadyTime,
         is_current: impl Fn(&U) -> bool,
     ) -> Option<&mut Session<U>> {
         let it = self.0.get(token)?;
@@ -202,11 +213,11 @@ impl<U> Sessions<U> {
 
 /// Failed logins by host: the time of the first in the current minute, and their number.
 #[derive(Debug, Default)]
-pub struct Attempts(HashMap<String, (i64, u32)>);
+pub struct Attempts(HashMap<String, (SteadyTime, u32)>);
 
 impl Attempts {
     /// Fails if `addr` has to wait before it tries again.
-    pub fn check(&mut self, addr: &str, now_ms: i64) -> Result<(), Response> {
+    pub fn check(&mut self, addr: &str, now_ms: SteadyTime) -> Result<(), Response> {
         self.0.retain(|_, (since_ms, _)| now_ms - *since_ms < MINUTE_MS);
         let failures = self.0.get(without_port(addr)).map(|(_, failures)| *failures);
         if failures.map_or(self.0.len() < ADDRESSES_MAX, |failures| failures < FAILURES_MAX) {
@@ -217,7 +228,7 @@ impl Attempts {
     }
 
     /// Counts a failed login.
-    pub fn failed(&mut self, addr: &str, now_ms: i64) {
+    pub fn failed(&mut self, addr: &str, now_ms: SteadyTime) {
         self.0.entry(without_port(addr).to_owned()).or_insert((now_ms, 0)).1 += 1;
     }
 }
@@ -252,28 +263,37 @@ mod tests {
     #[test]
     fn a_session_ends_when_it_is_idle_old_or_its_user_has_changed() {
         let mut sessions = Sessions::default();
-        let [idle, old, changed] = [1, 2, 3].map(|byte| sessions.begin((), b"user", [byte; 32], 0));
-        assert!(sessions.find(&idle, IDLE_MS + 1, |()| true).is_none());
-        assert!((1..=24).all(|step| sessions.find(&old, step * IDLE_MS, |()| true).is_some()));
-        assert!(sessions.find(&old, LIFE_MS + 1, |()| true).is_none());
-        let session = sessions.find(&changed, 5, |()| true).unwrap();
-        assert_eq!(session.changes_left_ms(5), 0);
-        session.allow_changes(true, 5);
-        assert_eq!([6, CHANGES_MS + 5].map(|ms| session.changes_left_ms(ms)), [CHANGES_MS - 1, 0]);
-        assert!(sessions.find(&changed, 6, |()| false).is_none() && sessions.0.is_empty());
+        let [idle, old, changed] =
+            [1, 2, 3].map(|byte| sessions.begin((), b"user", [byte; 32], SteadyTime::ZERO));
+        assert!(sessions.find(&idle, SteadyTime::from_millis(IDLE_MS + 1), |()| true).is_none());
+        assert!((1..=24).all(|step| {
+            sessions.find(&old, SteadyTime::from_millis(step * IDLE_MS), |()| true).is_some()
+        }));
+        assert!(sessions.find(&old, SteadyTime::from_millis(LIFE_MS + 1), |()| true).is_none());
+        let session = sessions.find(&changed, SteadyTime::from_millis(5), |()| true).unwrap();
+        assert_eq!(session.changes_left_ms(SteadyTime::from_millis(5)), 0);
+        session.allow_changes(true, SteadyTime::from_millis(5));
+        assert_eq!(
+            [6, CHANGES_MS + 5].map(|ms| session.changes_left_ms(SteadyTime::from_millis(ms))),
+            [CHANGES_MS - 1, 0]
+        );
+        assert!(
+            sessions.find(&changed, SteadyTime::from_millis(6), |()| false).is_none()
+                && sessions.0.is_empty()
+        );
     }
 
     #[test]
     fn ten_failures_stop_one_host_for_a_minute() {
         let mut attempts = Attempts::default();
         for port in 0..10 {
-            assert!(attempts.check("[::1]:1", 0).is_ok());
-            attempts.failed(&format!("[::1]:{port}"), 0);
+            assert!(attempts.check("[::1]:1", SteadyTime::ZERO).is_ok());
+            attempts.failed(&format!("[::1]:{port}"), SteadyTime::ZERO);
         }
         assert!(
-            attempts.check("[::1]:99", MINUTE_MS - 1).is_err()
-                && attempts.check("[::2]:1", 1).is_ok()
+            attempts.check("[::1]:99", SteadyTime::from_millis(MINUTE_MS - 1)).is_err()
+                && attempts.check("[::2]:1", SteadyTime::from_millis(1)).is_ok()
         );
-        assert!(attempts.check("[::1]:99", MINUTE_MS).is_ok());
+        assert!(attempts.check("[::1]:99", SteadyTime::from_millis(MINUTE_MS)).is_ok());
     }
 }

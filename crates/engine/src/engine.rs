@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
@@ -79,7 +80,7 @@ pub struct Rates {
 /// The totals at the last measurement, and the rates computed then.
 #[derive(Debug, Default)]
 struct Meter {
-    at_us: u64,
+    at_ns: Ticks,
     totals: Rates,
     rates: Rates,
 }
@@ -88,15 +89,15 @@ struct Meter {
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Stopwatch {
     /// Time since which the condition has been true, in steady milliseconds.
-    since_ms: Option<i64>,
+    since_ms: Option<SteadyTime>,
     /// Total length of the earlier periods in which the condition was true, in milliseconds.
     ended_ms: i64,
 }
 
 impl Stopwatch {
     /// Records whether the condition holds now.
-    pub fn sample(&mut self, is_paused_by: bool, now_ms: i64) {
-        if is_paused_by {
+    pub fn sample(&mut self, holds: bool, now_ms: SteadyTime) {
+        if holds {
             self.since_ms.get_or_insert(now_ms);
         } else if let Some(since_ms) = self.since_ms.take() {
             self.ended_ms += now_ms - since_ms;
@@ -104,7 +105,7 @@ impl Stopwatch {
     }
 
     /// Milliseconds for which the condition has been true: in the current period, and in total.
-    pub fn lengths_ms(self, now_ms: i64) -> (i64, i64) {
+    pub fn lengths_ms(self, now_ms: SteadyTime) -> (i64, i64) {
         let current_ms = self.since_ms.map_or(0, |since_ms| (now_ms - since_ms).max(0));
         (current_ms, self.ended_ms + current_ms)
     }
@@ -134,7 +135,7 @@ pub struct Engine {
     stats: Vec<CachePadded<Mutex<LoopStats>>>,
     /// The last figures of the allocator and the kernel for INFO, with their time in steady
     /// milliseconds.
-    pub(crate) memory_facts: Mutex<Option<(i64, crate::host::MemoryFacts)>>,
+    pub(crate) memory_facts: Mutex<Option<(SteadyTime, crate::host::MemoryFacts)>>,
     /// Each command's cached latency percentiles for INFO, with the call count, time and settings
     /// at their computation.
     pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
@@ -503,7 +504,7 @@ impl Engine {
     }
 
     /// Recomputes the rates; one loop calls it about once a second.
-    pub fn measure(&self, now_us: u64) {
+    pub fn measure(&self, now_ns: Ticks) {
         let mut totals = Rates::default();
         for stats in &self.stats {
             let stats = stats.lock();
@@ -516,7 +517,7 @@ impl Engine {
         totals.repl_out = self.replicas.bytes_out.load(Ordering::Relaxed);
 
         let mut meter = self.meter.lock();
-        let us = now_us.saturating_sub(meter.at_us).max(1);
+        let us = ((now_ns - meter.at_ns) / 1000).max(1);
         let rate =
             |now: u64, before: u64| now.saturating_sub(before).saturating_mul(1_000_000) / us;
         meter.rates = Rates {
@@ -529,7 +530,7 @@ impl Engine {
         };
 
         meter.totals = totals;
-        meter.at_us = now_us;
+        meter.at_ns = now_ns;
     }
 
     /// Sets all statistics back to zero.
@@ -555,7 +556,7 @@ impl Engine {
 
     /// The commands that are paused at `now_ms`, in steady milliseconds.
     #[inline]
-    pub fn pause(&self, now_ms: i64) -> Pause {
+    pub fn pause(&self, now_ms: SteadyTime) -> Pause {
         self.pauses.at(now_ms)
     }
 
@@ -582,7 +583,7 @@ impl Engine {
     }
 
     /// Records whether memory is above `maxmemory` at `now_ms`, in steady milliseconds.
-    pub fn sample_over_maxmemory(&self, is_over: bool, now_ms: i64) {
+    pub fn sample_over_maxmemory(&self, is_over: bool, now_ms: SteadyTime) {
         self.over_maxmemory.lock().sample(is_over, now_ms);
     }
 
@@ -666,7 +667,7 @@ impl ochre_command::server::Server for Engine {
         self.services.all()
     }
 
-    fn ticks_ns(&self) -> u64 {
+    fn ticks_ns(&self) -> Ticks {
         self.host.ticks_ns()
     }
 
@@ -711,8 +712,7 @@ impl ochre_command::server::Server for Engine {
                 && !granted.contains(slot)
                 && leader_term.as_ref().is_none_or(|it| it.serves(slot))
         };
-        self.cluster.is_trusted((self.host.now().mono_us / 1000) as i64)
-            && scope.slots().all(is_settled)
+        self.cluster.is_trusted(self.host.now().mono_ms()) && scope.slots().all(is_settled)
     }
 
     fn is_importing(&self, name: &[u8]) -> bool {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_acl::User;
-use ochre_base::clock::{BootTime, Now};
+use ochre_base::clock::{BootTime, Now, Ticks};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -64,7 +64,7 @@ pub trait Host: Clock + Storage + Links + Allocator + Send + Sync {
 /// The clocks of the process.
 pub trait Clock {
     /// A reading of the monotonic clock in nanoseconds, cheap enough for every command.
-    fn ticks_ns(&self) -> u64;
+    fn ticks_ns(&self) -> Ticks;
 
     /// Reads the clocks. Commands use their event loop's cached time instead.
     fn now(&self) -> Now;
@@ -72,8 +72,8 @@ pub trait Clock {
     /// Reads a monotonic clock that goes on while the machine is suspended, for leases.
     fn boot_time(&self) -> BootTime;
 
-    /// Blocks the calling thread: DEBUG SLEEP.
-    fn sleep(&self, seconds: f64);
+    /// Blocks the calling thread.
+    fn sleep(&self, time: Duration);
 }
 
 /// The files of the server: snapshots, the AOF and the configuration.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_acl::User;
-use ochre_base::clock::Millis;
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::memory::{Uncounted, occupied};
 use ochre_base::recipient::Recipient;
 use ochre_keyspace::admission::queue::Ticket;
@@ -114,7 +114,7 @@ pub struct Blocked {
     /// The client's place in the keys' queues; `None` if it has none.
     pub waiter: Option<Arc<Waiter>>,
     /// The deadline, in steady milliseconds.
-    pub deadline: Option<Millis>,
+    pub deadline: Option<SteadyTime>,
     /// The reply on timeout.
     pub on_timeout: ochre_command::ctx::OnTimeout,
     /// The condition of WAIT or WAITAOF, which also determines the reply.
@@ -122,7 +122,7 @@ pub struct Blocked {
     /// The step of a slot migration that follows the acknowledgements, in place of a reply.
     pub next_step: Option<Box<dyn NextStep>>,
     /// Start of the wait, in monotonic nanoseconds.
-    pub since_ns: u64,
+    pub since_ns: Ticks,
     /// Push messages that arrived while the client was being unblocked. They are sent after the
     /// reply.
     pub later_pushes: Vec<Push>,
@@ -244,7 +244,7 @@ pub struct ReplicaState {
     /// While the stream is interleaved with the snapshot: the offset at which the replica's buffer is full.
     pub interleaves_until: Option<u64>,
     /// Time at which the replica last took or acknowledged more data, in steady milliseconds.
-    pub took_ms: i64,
+    pub took_ms: SteadyTime,
     /// Disconnect after the RDB transfer.
     pub rdb_only: bool,
 }
@@ -298,7 +298,7 @@ pub struct Session {
     /// The last command that was expected to be slow has ended quickly.
     pub(crate) was_overestimated: bool,
     /// Time at which the command joined the admission queue, in monotonic nanoseconds.
-    pub(crate) waiting_since_ns: u64,
+    pub(crate) waiting_since_ns: Ticks,
     /// Time that the current command has spent in the admission queue, in microseconds.
     pub(crate) waited_us: u64,
     /// The client's connection, so that a writer can check for a disconnect before it serves the
@@ -371,7 +371,7 @@ impl Session {
             peer: None,
             watch: None,
             import: None,
-            waiting_since_ns: 0,
+            waiting_since_ns: Ticks::ZERO,
             waited_us: 0,
             reply_mode: ReplyMode::On,
             keeps_reply: false,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, Ticks, UnixTime};
 use ochre_base::memory::Gauge;
 use ochre_base::token::Budget;
 use ochre_cluster::View;
@@ -40,7 +40,7 @@ pub struct Worker {
     /// The time at the last clock reading.
     pub now: Now,
     /// The reading of the monotonic clock, in nanoseconds, at which `now` must be read again.
-    stale_at_ns: u64,
+    stale_at_ns: Ticks,
     /// The handle with which this thread's commands are admitted.
     pub runner: Runner<'static>,
     /// Memory was above `maxmemory`, even after eviction, when the current command, script or
@@ -83,8 +83,8 @@ pub struct Worker {
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
     pub source: Source,
-    /// The monotonic time at which the worker must give up exclusive mode, in microseconds.
-    pub(crate) turn_ends_us: u64,
+    /// The monotonic time at which the worker must give up exclusive mode.
+    pub(crate) turn_ends_ns: Ticks,
     /// Exclusive mode outlasts a client's commands, because the next client has waited for it too.
     pub(crate) keeps_turn: bool,
     /// Whether DEBUG SLOW-COMMANDS makes every data command count as slow.
@@ -181,7 +181,7 @@ impl Worker {
             runtime,
             runtime_version,
             now: Now::default(),
-            stale_at_ns: 0,
+            stale_at_ns: Ticks::ZERO,
             runner: engine.shards.runner(),
             is_out_of_memory: false,
             needs_barrier: false,
@@ -204,7 +204,7 @@ impl Worker {
             known_log_end: None,
             own_keys: OwnKeys::default(),
             source: Source::Clients,
-            turn_ends_us: 0,
+            turn_ends_ns: Ticks::ZERO,
             keeps_turn: false,
             all_are_slow: false,
             cluster_view: None,
@@ -256,7 +256,7 @@ impl Worker {
 
     /// Reads the clock if a new millisecond has begun by `ticks_ns`.
     #[inline]
-    pub(crate) fn catch_up(&mut self, engine: &Engine, ticks_ns: u64) {
+    pub(crate) fn catch_up(&mut self, engine: &Engine, ticks_ns: Ticks) {
         if ticks_ns >= self.stale_at_ns {
             self.read_clock(engine);
         }
@@ -305,12 +305,12 @@ impl Worker {
 
     /// The time against which this worker's commands test TTLs.
     #[inline]
-    pub fn expiry_now(&self) -> i64 {
+    pub fn expiry_now(&self) -> UnixTime {
         let may_import =
             || self.runtime.settings.import_mode || self.runtime.settings.cluster.enabled;
         let sees_all = self.is_replaying() || (self.imports && may_import());
         // At time 0 no key has expired. The source of these commands deletes keys itself.
-        if sees_all { 0 } else { self.now.unix_ms }
+        if sees_all { UnixTime::ZERO } else { self.now.unix_ms }
     }
 
     /// Whether expired keys are hidden but not deleted: on a replica, in import mode, and during

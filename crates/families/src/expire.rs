@@ -3,7 +3,7 @@
 //! Expiries are stored and logged as absolute Unix milliseconds. An expiry in the past deletes the
 //! key immediately.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::compat::Compat;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{int, is};
@@ -89,11 +89,11 @@ fn pexpire(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn expireat(ctx: &mut Ctx<'_>) -> Result {
-    expire_at(ctx, SECOND, 0)
+    expire_at(ctx, SECOND, UnixTime::ZERO)
 }
 
 fn pexpireat(ctx: &mut Ctx<'_>) -> Result {
-    expire_at(ctx, MILLISECOND, 0)
+    expire_at(ctx, MILLISECOND, UnixTime::ZERO)
 }
 
 /// The NX, XX, GT and LT conditions on the key's current TTL.
@@ -137,7 +137,7 @@ impl Conditions {
     }
 
     /// Whether the expiry `new` may replace `old`. No expiry counts as an infinite TTL.
-    fn meets(self, old: Option<Millis>, new: Millis) -> bool {
+    fn meets(self, old: Option<UnixTime>, new: UnixTime) -> bool {
         (!self.nx || old.is_none())
             && (!self.xx || old.is_some())
             && (!self.gt || old.is_some_and(|old| new > old))
@@ -146,11 +146,11 @@ impl Conditions {
 }
 
 /// Sets the key's expiry to `base` plus argument 2 times `unit`, in milliseconds.
-fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
+fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: UnixTime) -> Result {
     let conditions = Conditions::parse(&ctx.args[3..])?;
     let at = int(ctx.args[2])?
         .checked_mul(unit)
-        .and_then(|ms| ms.checked_add(base))
+        .and_then(|ms| base.checked_add(ms))
         .ok_or_else(|| outcome::bad_expiry(ctx.name()))?;
 
     let key = ctx.key(1);
@@ -171,7 +171,7 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         ctx.data.touch(key, entry_ref);
         ctx.data.changed(key, Class::Generic, "expire");
         let mut buffer = [0; I64_TEXT_MAX];
-        let at = format_i64(at, &mut buffer);
+        let at = format_i64(at.as_millis(), &mut buffer);
         ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
     }
 
@@ -203,15 +203,15 @@ fn pttl(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn expiretime(ctx: &mut Ctx<'_>) -> Result {
-    reply_expiry(ctx, |at| at.saturating_add(500) / 1000)
+    reply_expiry(ctx, |at| (at + 500).seconds())
 }
 
 fn pexpiretime(ctx: &mut Ctx<'_>) -> Result {
-    reply_expiry(ctx, |at| at)
+    reply_expiry(ctx, UnixTime::as_millis)
 }
 
 /// Replies with the expiry converted by `shown`; -1 without a TTL, -2 without a key.
-fn reply_expiry(ctx: &mut Ctx<'_>, shown: impl FnOnce(Millis) -> i64) -> Result {
+fn reply_expiry(ctx: &mut Ctx<'_>, shown: impl FnOnce(UnixTime) -> i64) -> Result {
     let key = ctx.key(1);
     let answer = match ctx.data.probe(key) {
         None => -2,

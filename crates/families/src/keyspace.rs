@@ -3,7 +3,7 @@
 //! Reads walk the shards one by one and hold one lock at a time (all of them in a transaction);
 //! flushes hold all locks for as long as it takes to unhook the tables, which are freed afterwards.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, is_match_all, matches};
 use ochre_base::slot::{slot_of, slot_of_pattern, stretch};
@@ -87,7 +87,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// A filter that hides expired keys, and keys of cluster slots that are moving between nodes.
 #[derive(Clone, Copy)]
 struct Visibility<'a> {
-    now: Millis,
+    now: UnixTime,
     hidden: Option<&'a SlotSet>,
 }
 

@@ -3,7 +3,7 @@
 //! Tools that read only commands understand them. RESTORE stands for what no command can express: the
 //! values of modules, and a stream with a pending entry that has no message or no owner.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
 use ochre_rdb::{Dialect, ValueRef};
 use ochre_types::packed::Entry;
@@ -35,7 +35,7 @@ fn id_text(id: StreamId) -> Word {
 pub fn commands(
     key: &[u8],
     value: ValueRef<'_>,
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
     dialect: &Dialect,
     emit: Emit<'_>,
 ) {
@@ -80,7 +80,7 @@ pub fn commands(
     }
 
     if let Some(at) = expiry {
-        emit(&[word("PEXPIREAT"), key.into(), word(at)]);
+        emit(&[word("PEXPIREAT"), key.into(), word(at.as_millis())]);
     }
 }
 

@@ -1,5 +1,6 @@
 //! A test bench that runs handlers against a private keyspace, without an engine or sockets.
 
+use ochre_base::clock::UnixTime;
 use ochre_command::Ctx;
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
@@ -102,7 +103,12 @@ impl Bench {
             clock: AccessClock { lfu: self.lfu, seconds, ..AccessClock::default() },
             is_replayed: self.replays,
             compat: self.compat,
-            ..Env::for_test(self.shards, &self.log, &self.limits, self.now_ms)
+            ..Env::for_test(
+                self.shards,
+                &self.log,
+                &self.limits,
+                UnixTime::from_millis(self.now_ms),
+            )
         };
         let mut out = Output::default();
         {

@@ -25,6 +25,7 @@
 //! bits of nanoseconds (292 years), and a key that does not hold a timestamp. Cost: O(1). Source:
 //! documentation of redis-cell and of CL.THROTTLE in Dragonfly.
 
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Ctx;
 use ochre_command::args::int;
@@ -127,7 +128,7 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     let quantity = if ctx.args.len() > 5 { number(5, 0)? } else { 1 };
 
     let key = ctx.key(1);
-    let now = ctx.now().unix_ms.checked_mul(NANOS_PER_MILLI).ok_or(TOO_LARGE)?;
+    let now = ctx.now().unix_ms.as_millis().checked_mul(NANOS_PER_MILLI).ok_or(TOO_LARGE)?;
     let full_at = match ctx.data.find(key) {
         None => now,
         Some(entry_ref) => {
@@ -138,7 +139,13 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     if let Some(full_at) = outcome.full_at.filter(|full_at| quantity > 0 && *full_at > now) {
         let mut buffer = [0; I64_TEXT_MAX];
         let expiry = div_round_up(full_at, NANOS_PER_MILLI);
-        store(ctx, key, format_i64(full_at, &mut buffer), Some(expiry), false);
+        store(
+            ctx,
+            key,
+            format_i64(full_at, &mut buffer),
+            Some(UnixTime::from_millis(expiry)),
+            false,
+        );
     }
 
     ctx.reply.array(5);

@@ -18,7 +18,7 @@
 
 use std::cell::RefCell;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_types::value::Type;
 use smallvec::SmallVec;
 
@@ -48,7 +48,7 @@ pub(crate) struct Missing {
 pub(crate) struct KeyState {
     db: DbIndex,
     pub(crate) kind: Type,
-    pub(crate) expiry: Option<Millis>,
+    pub(crate) expiry: Option<UnixTime>,
     /// The key had not expired at the time of the command that holds it.
     pub(crate) is_live: bool,
 }
@@ -79,7 +79,7 @@ impl Before {
     }
 }
 
-fn states_of(shard: &Shard, key: Key<'_>, now_ms: Millis) -> KeyStates {
+fn states_of(shard: &Shard, key: Key<'_>, now_ms: UnixTime) -> KeyStates {
     let mut states = KeyStates::new();
     for (index, db) in shard.dbs() {
         let Some(slot) = db.find(key) else { continue };
@@ -318,11 +318,11 @@ mod tests {
         let key = Key::new(name.as_bytes());
         let data = locked.db_mut(db, key);
         let slot = data.find(key);
-        data.put(key, slot, NewValue::Text(text.as_bytes()), Some(77), 0);
+        data.put(key, slot, NewValue::Text(text.as_bytes()), Some(UnixTime::from_millis(77)), 0);
         locked.shard(key.hash).mark_changed(db, key.name);
     }
 
-    fn get(locked: &Locked<'_>, db: DbIndex, name: &str) -> Option<(String, Option<Millis>)> {
+    fn get(locked: &Locked<'_>, db: DbIndex, name: &str) -> Option<(String, Option<UnixTime>)> {
         let key = Key::new(name.as_bytes());
         let data = locked.db(db, key);
         let entry = data.entry(data.find(key)?);
@@ -353,16 +353,24 @@ mod tests {
         let shown: Vec<_> = seen.shard(keys[0].hash).detached(3).collect();
         assert_eq!(
             shown,
-            [(&b"a"[..], KeyState { db: 3, kind: Type::String, expiry: Some(77), is_live: true })]
+            [(
+                &b"a"[..],
+                KeyState {
+                    db: 3,
+                    kind: Type::String,
+                    expiry: Some(UnixTime::from_millis(77)),
+                    is_live: true
+                }
+            )]
         );
         drop(seen);
 
         let mut private = detached.lock();
-        assert_eq!(get(&private, 0, "a"), Some((long.clone(), Some(77))));
+        assert_eq!(get(&private, 0, "a"), Some((long.clone(), Some(UnixTime::from_millis(77)))));
         put(&mut private, 3, "b", "made");
         let (locked, changes) = detached.attach(private);
         assert_eq!(changes, [(3, Box::from(&b"b"[..]))]);
-        assert_eq!(get(&locked, 0, "a"), Some((long, Some(77))));
+        assert_eq!(get(&locked, 0, "a"), Some((long, Some(UnixTime::from_millis(77)))));
         assert_eq!(get(&locked, 3, "a").map(|(text, _)| text).as_deref(), Some("in 3"));
         assert_eq!(get(&locked, 3, "b").map(|(text, _)| text).as_deref(), Some("made"));
         assert_eq!(locked.missing(&keys), None);

@@ -17,11 +17,11 @@
 //! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only
 //! parse and write bytes; blocks and tables belong to [`crate::db`].
 
-use ochre_base::clock::{Millis, has_expired};
+use ochre_base::clock::{UnixTime, has_expired};
 use ochre_types::form::Named::{self, Large, Small};
 
 /// Epoch of five-byte expiries: 2020-01-01T00:00:00Z. They reach until 2054.
-const EXPIRY_BASE: Millis = 1_577_836_800_000;
+const EXPIRY_BASE: i64 = 1_577_836_800_000;
 /// The bits of the first byte that have the kind and the form of the expiry.
 const SHAPE: u8 = 0b11_1111;
 /// Number of the codes for kinds.
@@ -113,7 +113,7 @@ pub struct Entry<'a> {
     /// The key's name.
     pub key: &'a [u8],
     /// Absolute expiry in Unix milliseconds.
-    pub expiry: Option<Millis>,
+    pub expiry: Option<UnixTime>,
     /// The inline value's bytes, or the index of a large value.
     pub value: &'a [u8],
     /// The encoded bytes of the whole entry.
@@ -165,10 +165,10 @@ fn write_len(bytes: &mut [u8], at: &mut usize, mut len: usize) {
 
 /// The storage form of an expiry and its size in bytes.
 #[inline]
-fn expiry_form(expiry: Option<Millis>) -> (u8, usize) {
+fn expiry_form(expiry: Option<UnixTime>) -> (u8, usize) {
     match expiry {
         None => (0, 0),
-        Some(at) if (0..1 << 40).contains(&(at.wrapping_sub(EXPIRY_BASE))) => (1, 5),
+        Some(at) if (0..1 << 40).contains(&at.as_millis().wrapping_sub(EXPIRY_BASE)) => (1, 5),
         Some(_) => (2, 8),
     }
 }
@@ -176,7 +176,7 @@ fn expiry_form(expiry: Option<Millis>) -> (u8, usize) {
 impl<'a> Entry<'a> {
     /// Whether the key has not expired at `now`, in Unix milliseconds.
     #[inline]
-    pub fn is_live(&self, now: Millis) -> bool {
+    pub fn is_live(&self, now: UnixTime) -> bool {
         !self.expiry.is_some_and(|at| has_expired(at, now))
     }
 
@@ -197,13 +197,13 @@ impl<'a> Entry<'a> {
                 let mut wide = [0u8; 8];
                 wide[..5].copy_from_slice(&bytes[at..at + 5]);
                 at += 5;
-                Some(EXPIRY_BASE + i64::from_le_bytes(wide))
+                Some(UnixTime::from_millis(EXPIRY_BASE + i64::from_le_bytes(wide)))
             }
             _ => {
                 let mut wide = [0u8; 8];
                 wide.copy_from_slice(&bytes[at..at + 8]);
                 at += 8;
-                Some(i64::from_le_bytes(wide))
+                Some(UnixTime::from_millis(i64::from_le_bytes(wide)))
             }
         };
 
@@ -276,7 +276,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) kind: Kind,
     pub(crate) access: u32,
     pub(crate) key: &'a [u8],
-    pub(crate) expiry: Option<Millis>,
+    pub(crate) expiry: Option<UnixTime>,
     pub(crate) value: &'a [u8],
     /// The bit that shows whether a snapshot has copied the entry.
     pub(crate) mark: bool,
@@ -325,13 +325,13 @@ fn write_after_key(
     mut at: usize,
     kind: Kind,
     access: u32,
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
     value: &[u8],
 ) {
     let (form, wide) = expiry_form(expiry);
     bytes[0] = CODES * form + kind.code();
     set_access(bytes, access);
-    if let Some(expiry) = expiry {
+    if let Some(expiry) = expiry.map(UnixTime::as_millis) {
         let stored = if form == 1 { expiry - EXPIRY_BASE } else { expiry };
         bytes[at..at + wide].copy_from_slice(&stored.to_le_bytes()[..wide]);
         at += wide;
@@ -432,6 +432,7 @@ mod tests {
             ]),
             value in proptest::collection::vec(any::<u8>(), 4..40_000),
         ) {
+            let expiry = expiry.map(UnixTime::from_millis);
             let value = if kind == Kind::Object { &value[..4] } else { &value[..] };
             let parts = Parts { kind, access, key: &key, expiry, value, mark };
             let mut bytes = vec![0xAA; parts.size() + 9];
@@ -479,6 +480,9 @@ mod tests {
             mark: false,
         };
         assert_eq!(parts.size(), 54);
-        assert_eq!(Parts { expiry: Some(EXPIRY_BASE + 5), ..parts }.size(), 59);
+        assert_eq!(
+            Parts { expiry: Some(UnixTime::from_millis(EXPIRY_BASE + 5)), ..parts }.size(),
+            59
+        );
     }
 }

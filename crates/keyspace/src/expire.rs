@@ -5,7 +5,7 @@
 //! shards congruent to its own number, in time-bounded slices, and holds a lock for at most `BATCH`
 //! deletions.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 
 use crate::admission::Runner;
 use crate::lock::{Locked, ShardId};
@@ -62,7 +62,7 @@ pub struct Expired {
 impl ExpireCycle {
     /// Deletes expired keys in the shards of one event loop, resuming where the last
     /// run stopped. Ends after a full round, or when time is out.
-    pub fn run(&mut self, share: LoopShare, now: Millis, expirer: &mut dyn Expirer) -> Expired {
+    pub fn run(&mut self, share: LoopShare, now: UnixTime, expirer: &mut dyn Expirer) -> Expired {
         let LoopShare { owner, loops } = share;
         let mut done = Expired::default();
         let shards = expirer.runner().shards();
@@ -100,9 +100,10 @@ impl ExpireCycle {
     }
 
     /// Puts the next batch of expired keys into `due`. Returns false when the shard has no more.
-    fn find_due(&mut self, shard: &mut Shard, now: Millis, expirer: &dyn Expirer) -> bool {
+    fn find_due(&mut self, shard: &mut Shard, now: UnixTime, expirer: &dyn Expirer) -> bool {
         while shard.numbers().contains(&self.db) {
-            let found = shard.db(self.db).table().due_segment(self.segment, now.max(0) as u64);
+            let found =
+                shard.db(self.db).table().due_segment(self.segment, crate::db::deadline(now));
             let Some(segment) = found else {
                 self.db += 1;
                 self.segment = 0;
@@ -175,9 +176,11 @@ mod tests {
     fn an_expiry_round_ends_even_if_it_spans_several_runs() {
         let (_, mut plain) = start(128, 1);
         let mut cycle = ExpireCycle::default();
-        assert!(
-            (0..5).any(|_| !cycle.run(LoopShare { owner: 0, loops: 1 }, 0, &mut plain).out_of_time)
-        );
+        assert!((0..5).any(|_| {
+            !cycle
+                .run(LoopShare { owner: 0, loops: 1 }, UnixTime::from_millis(0), &mut plain)
+                .out_of_time
+        }));
     }
 
     #[test]
@@ -191,13 +194,13 @@ mod tests {
             let mut locked = shards.lock_set(&[shards.of(key.hash)]);
             let expiry = (n % 3 != 0).then_some(1_600_000_000_000 + n);
             let data = locked.db_mut((n % 2) as DbIndex, key);
-            data.put(key, None, NewValue::Text(b"v"), expiry, 0);
+            data.put(key, None, NewValue::Text(b"v"), expiry.map(UnixTime::from_millis), 0);
         }
         let now = 1_600_000_000_000 + count / 2;
         let mut cycles = [ExpireCycle::default(), ExpireCycle::default()];
         for (owner, cycle) in cycles.iter_mut().enumerate() {
             for _ in 0..2000 {
-                cycle.run(LoopShare { owner, loops: 2 }, now, &mut plain);
+                cycle.run(LoopShare { owner, loops: 2 }, UnixTime::from_millis(now), &mut plain);
             }
         }
         let expected: Vec<i64> = (0..count).filter(|n| n % 3 == 0 || *n >= count / 2).collect();
@@ -222,13 +225,21 @@ mod tests {
                 let key = Key::new(&name);
                 let expiry = (n >= stay).then_some(1_600_000_000_000 + n % 1000);
                 let mut locked = shards.lock_set(&[0]);
-                locked.db_mut(0, key).put(key, None, NewValue::Text(b"v"), expiry, 0);
+                locked.db_mut(0, key).put(
+                    key,
+                    None,
+                    NewValue::Text(b"v"),
+                    expiry.map(UnixTime::from_millis),
+                    0,
+                );
             }
             let mut cycle = ExpireCycle::default();
             let mut gone = 0;
             for tick in 1..=20 {
                 let now = 1_600_000_000_000 + 200 * tick;
-                gone += cycle.run(LoopShare { owner: 0, loops: 1 }, now, &mut plain).keys;
+                gone += cycle
+                    .run(LoopShare { owner: 0, loops: 1 }, UnixTime::from_millis(now), &mut plain)
+                    .keys;
             }
             let locked = shards.lock_set(&[0]);
             let left = locked.each().map(|shard| (shard.db(0).len(), shard.db(0).expires()));

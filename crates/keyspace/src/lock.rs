@@ -15,9 +15,8 @@
 //! leaves open.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{AtomicTime, UnixTime};
 use ochre_base::lock_waits::Spinning;
 use ochre_types::table::{EntryRef, prefetch_for_write};
 use smallvec::SmallVec;
@@ -49,7 +48,7 @@ struct Cell {
     queue: Arc<Queue>,
     census: Arc<Census>,
     /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
-    time_ms: AtomicI64,
+    time_ms: AtomicTime<UnixTime>,
     /// The number of the last cut that has counted the shard's keys. The lock protects it.
     last_cut: std::sync::atomic::AtomicU64,
     id: ShardId,
@@ -236,7 +235,7 @@ impl Shards {
         let cell = |id| Cell {
             census: Arc::clone(&census),
             queue: Arc::clone(&admission.queue),
-            time_ms: AtomicI64::new(0),
+            time_ms: AtomicTime::default(),
             last_cut: 0.into(),
             id,
             is_awaited: AtomicBool::new(false),
@@ -370,8 +369,8 @@ impl Shards {
     /// Whether a key or hash field of a shard may have expired at `now_ms`, in Unix time. Touches the
     /// shard only if it is due, or may have changed since the last call.
     #[inline]
-    pub fn may_have_expired(&self, id: ShardId, now_ms: Millis) -> bool {
-        let now_ms = now_ms.max(0) as u64;
+    pub fn may_have_expired(&self, id: ShardId, now_ms: UnixTime) -> bool {
+        let now_ms = crate::db::deadline(now_ms);
         self.census.deadlines[usize::from(id)].load(Relaxed) <= now_ms
             && self.renew_deadline(id) <= now_ms
     }
@@ -568,7 +567,7 @@ impl<'k> Locked<'k> {
     /// Records `now_ms` as the time of the last command on these shards. Returns false if one of them
     /// had a later time: then the caller's clock reading is older than the command before it (G2).
     #[inline]
-    pub fn stamp(&self, now_ms: Millis) -> bool {
+    pub fn stamp(&self, now_ms: UnixTime) -> bool {
         let mut is_fresh = true;
         for guard in self.held.guards() {
             let time_ms = &guard.cell.0.time_ms;
@@ -580,13 +579,13 @@ impl<'k> Locked<'k> {
     }
 
     /// The time of the command that holds these shards: see [`Locked::stamp`].
-    pub(crate) fn time_ms(&self) -> Millis {
+    pub(crate) fn time_ms(&self) -> UnixTime {
         let times = self.held.guards().iter().map(|guard| guard.cell.0.time_ms.load(Relaxed));
-        times.max().unwrap_or(0)
+        times.max().unwrap_or_default()
     }
 
     /// Like [`Locked::stamp`], but keeps a later time.
-    pub fn stamp_at_least(&self, now_ms: Millis) {
+    pub fn stamp_at_least(&self, now_ms: UnixTime) {
         for time_ms in self.held.guards().iter().map(|guard| &guard.cell.0.time_ms) {
             time_ms.store(time_ms.load(Relaxed).max(now_ms), Relaxed);
         }
@@ -674,9 +673,12 @@ mod tests {
     #[test]
     fn stamp_detects_a_clock_reading_older_than_the_last_command() {
         let shards = Shards::new(64);
-        assert!(shards.lock_set(&[1]).stamp(10));
-        assert!(!shards.lock_set(&[0, 1]).stamp(9));
-        assert!(shards.lock_set(&[0, 1]).stamp(9), "the clock may have been set back");
+        assert!(shards.lock_set(&[1]).stamp(UnixTime::from_millis(10)));
+        assert!(!shards.lock_set(&[0, 1]).stamp(UnixTime::from_millis(9)));
+        assert!(
+            shards.lock_set(&[0, 1]).stamp(UnixTime::from_millis(9)),
+            "the clock may have been set back"
+        );
     }
 
     #[test]

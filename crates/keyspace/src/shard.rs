@@ -7,7 +7,7 @@ use std::hash::{BuildHasherDefault, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::memory::{Uncounted, Working, occupied};
 use ochre_base::recipient::Recipient;
 use ochre_base::slot::slot_of;
@@ -549,7 +549,7 @@ impl Shard {
 
     /// Marks watched keys as changed when a database is flushed or swapped with `other`. A key that
     /// exists in neither database is unchanged.
-    pub fn mark_db_changed(&self, db: DbIndex, other: Option<&Db>, now: Millis) {
+    pub fn mark_db_changed(&self, db: DbIndex, other: Option<&Db>, now: UnixTime) {
         self.count_flush();
         for ((watched, key), flags) in &self.watches {
             if *watched != db {

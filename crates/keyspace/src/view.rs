@@ -4,7 +4,7 @@
 //! before that command. It has their names, types and TTLs, but not their values. A search that needs
 //! the value waits for the key, and a key with labels is never detached.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::slot::{slot_of, stretch};
 use ochre_base::slot_set::SlotSet;
 use ochre_types::value::Type;
@@ -27,7 +27,7 @@ pub struct Listed<'s> {
     /// The key's name.
     pub name: &'s [u8],
     /// The key's expiry, in Unix milliseconds.
-    pub expiry: Option<Millis>,
+    pub expiry: Option<UnixTime>,
     storage: Storage<'s>,
 }
 
@@ -46,7 +46,7 @@ impl<'s> Listed<'s> {
 
     /// Whether the key has not expired at `now`. A detached key does not expire, because its command
     /// runs at an earlier time and may still remove the TTL.
-    pub fn is_live(&self, now: Millis) -> bool {
+    pub fn is_live(&self, now: UnixTime) -> bool {
         match &self.storage {
             Storage::Here(_, entry) => entry.is_live(now),
             Storage::Detached { is_live, .. } => *is_live,

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::clock::SteadyTime;
+
 /// A histogram of times in nanoseconds, precise to 1 %.
 pub type Histogram = hdrhistogram::Histogram<u32>;
 
@@ -85,7 +87,7 @@ pub struct LoopStats {
     /// Total number of error replies.
     pub error_replies: u64,
     /// The last command that the server's state has refused: the steady milliseconds, and the error code.
-    pub last_refusal: Option<(i64, &'static str)>,
+    pub last_refusal: Option<(SteadyTime, &'static str)>,
     /// Number of commands executed.
     pub total_commands: u64,
     /// Number of connections accepted.
@@ -137,7 +139,7 @@ pub struct LoopStats {
     /// Number of event loop iterations.
     pub cycles: u64,
     /// End of the last iteration, in steady milliseconds; `i64::MAX` for a dormant loop. Not merged.
-    pub turned_ms: i64,
+    pub turned_ms: SteadyTime,
     /// Time spent in event loop iterations, excluding sleep, in microseconds.
     pub cycle_us: u64,
     /// Time spent executing commands, in microseconds.
@@ -255,7 +257,7 @@ impl LoopStats {
     }
 
     /// Notes that a command was rejected with this error code, if the server's state is the cause.
-    pub fn record_rejection(&mut self, code: &str, steady_ms: i64) {
+    pub fn record_rejection(&mut self, code: &str, steady_ms: SteadyTime) {
         if let Some(known) = REFUSALS.into_iter().find(|known| *known == code) {
             self.last_refusal = Some((steady_ms, known));
         }

@@ -10,7 +10,7 @@
 //! becomes the config epoch, which hello messages announce. A sentinel that sees a higher epoch
 //! adopts that configuration, even during its own failover.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -65,7 +65,7 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
     }
 
     let Some(started) = primary.failover.started_at else { return true };
-    let next = (started + delay).saturating_add(primary.failover_timeout().saturating_mul(2));
+    let next = (started + delay) + primary.failover_timeout().saturating_mul(2);
     if core.now >= next {
         return true;
     }
@@ -286,7 +286,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
 /// Whether a replica is in good health.
 fn is_healthy(core: &Core, replica: &Replica) -> bool {
     let node = &replica.node;
-    let avail = core.links.get(&node.link).map_or(0, |link| link.avail_at);
+    let avail = core.links.get(&node.link).map_or(MonoTime::ZERO, |link| link.avail_at);
     !node.is_down()
         && core.is_open(node.link)
         && core.now - avail <= core.timing.ping_period * 5

@@ -15,7 +15,7 @@ pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
     if let Some(last) = last {
         let trigger = core.timing.tilt_trigger;
         let by_date = now.unix_ms - last.unix_ms;
-        let by_clock = (now.mono_us.saturating_sub(last.mono_us) / 1000) as Millis;
+        let by_clock = ((now.ticks - last.ticks) / 1_000_000) as Millis;
         if by_date < 0 || by_date > trigger || by_clock > trigger {
             core.tilt_since = Some(core.now);
             core.event(Level::Warning, "+tilt", "#tilt mode entered".to_owned(), None);

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 use ochre_resp::push_command;
 
 use crate::addr::Addr;
@@ -79,24 +79,24 @@ pub(crate) struct Link {
     pub(crate) users: usize,
     pub(crate) pending: VecDeque<Purpose>,
     /// Time at which the link was opened or began connecting.
-    pub(crate) opened_at: Millis,
+    pub(crate) opened_at: MonoTime,
     /// Time of the last connection attempt.
-    pub(crate) tried_at: Option<Millis>,
+    pub(crate) tried_at: Option<MonoTime>,
     /// Time of the oldest unanswered PING, or of the link's creation.
-    pub(crate) unanswered_since: Option<Millis>,
-    pub(crate) ping_at: Millis,
+    pub(crate) unanswered_since: Option<MonoTime>,
+    pub(crate) ping_at: MonoTime,
     /// Time of the last PING reply of any kind.
-    pub(crate) pong_at: Millis,
+    pub(crate) pong_at: MonoTime,
     /// Time of the last reply that showed a healthy server.
-    pub(crate) avail_at: Millis,
+    pub(crate) avail_at: MonoTime,
     /// Time of the last input on a subscription link.
-    pub(crate) activity_at: Millis,
+    pub(crate) activity_at: MonoTime,
     /// The link's local IP address.
     pub(crate) local_ip: String,
 }
 
 impl Link {
-    pub(crate) fn new(kind: Kind, target: Target, addr: Addr, now: Millis) -> Self {
+    pub(crate) fn new(kind: Kind, target: Target, addr: Addr, now: MonoTime) -> Self {
         Self {
             kind,
             target,
@@ -108,7 +108,7 @@ impl Link {
             tried_at: None,
             // A server that never answers must eventually count as down.
             unanswered_since: Some(now),
-            ping_at: 0,
+            ping_at: MonoTime::ZERO,
             pong_at: now,
             avail_at: now,
             activity_at: now,

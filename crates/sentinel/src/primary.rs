@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 
 use crate::addr::Addr;
 use crate::link::LinkId;
@@ -42,33 +42,33 @@ pub struct Node {
     /// The subscription link for hello messages; `None` for sentinels.
     pub subscription: Option<LinkId>,
     /// Start of the current SDOWN state.
-    pub sdown_since: Option<Millis>,
+    pub sdown_since: Option<MonoTime>,
     /// End of the most recent SDOWN.
-    pub came_up_at: Option<Millis>,
+    pub came_up_at: Option<MonoTime>,
     /// The last time at which the link was found closed, after the server had answered.
-    pub closed_at: Option<Millis>,
+    pub closed_at: Option<MonoTime>,
     /// Time of the last hello sent to the instance.
-    pub hello_sent_at: Millis,
+    pub hello_sent_at: MonoTime,
     /// The last INFO reply, for INFO-CACHE.
     pub info_text: String,
     /// Time of the last INFO reply.
-    pub info_at: Option<Millis>,
+    pub info_at: Option<MonoTime>,
     /// Time of the last INFO request.
-    pub info_sent_at: Option<Millis>,
+    pub info_sent_at: Option<MonoTime>,
     /// The reported role.
     pub role: Role,
     /// Time at which the reported role last changed.
-    pub role_at: Millis,
+    pub role_at: MonoTime,
     /// Time since which the server has reported a running FAILOVER command.
-    pub failover_since: Option<Millis>,
+    pub failover_since: Option<MonoTime>,
     /// Time since which the server has reported that it has no data, no group and no replica.
-    pub(crate) empty_since: Option<Millis>,
+    pub(crate) empty_since: Option<MonoTime>,
     /// Earliest time of the next lookup of the instance's name.
-    pub(crate) next_lookup_at: Millis,
+    pub(crate) next_lookup_at: MonoTime,
 }
 
 impl Node {
-    pub(crate) fn new(addr: Addr, role: Role, now: Millis) -> Self {
+    pub(crate) fn new(addr: Addr, role: Role, now: MonoTime) -> Self {
         Self {
             addr,
             run_id: String::new(),
@@ -122,7 +122,7 @@ pub struct Replica {
     /// The primary that the replica reports.
     pub follows: (String, u16),
     /// Time at which `follows` last changed.
-    pub follows_at: Millis,
+    pub follows_at: MonoTime,
     /// Whether the replica's link to its primary is up.
     pub link_up: bool,
     /// Downtime of the replication link, in milliseconds.
@@ -136,11 +136,11 @@ pub struct Replica {
     /// The reconfiguration progress.
     pub reconf: Reconf,
     /// Time at which REPLICAOF was sent.
-    pub reconf_at: Millis,
+    pub reconf_at: MonoTime,
 }
 
 impl Replica {
-    pub(crate) fn new(addr: Addr, now: Millis) -> Self {
+    pub(crate) fn new(addr: Addr, now: MonoTime) -> Self {
         Self {
             node: Node::new(addr, Role::Replica, now),
             priority: 100,
@@ -165,13 +165,13 @@ pub struct Peer {
     /// The common instance state.
     pub node: Node,
     /// Time of the sentinel's last hello.
-    pub hello_at: Millis,
+    pub hello_at: MonoTime,
     /// The sentinel reported the primary as down.
     pub reports_down: bool,
     /// Time of the last reply to the down query.
-    pub answered_at: Millis,
+    pub answered_at: MonoTime,
     /// Time of the last down query.
-    pub asked_at: Option<Millis>,
+    pub asked_at: Option<MonoTime>,
     /// Run ID of the candidate that the sentinel voted for.
     pub leader: String,
     /// The epoch of the vote.
@@ -229,11 +229,11 @@ pub struct Failover {
     /// The current step.
     pub step: Step,
     /// Start time of the current step.
-    pub step_at: Millis,
+    pub step_at: MonoTime,
     /// The failover's epoch.
     pub epoch: u64,
     /// Start of the last attempt, by this sentinel or the one it voted for.
-    pub started_at: Option<Millis>,
+    pub started_at: Option<MonoTime>,
     /// The failover's trigger.
     pub cause: Cause,
     /// The failover began to save the data of a replica that is ahead of its restarted primary.
@@ -241,7 +241,7 @@ pub struct Failover {
     /// The key of the replica that is promoted.
     pub promoted: Option<String>,
     /// Start time of the attempt whose retry delay has already been logged.
-    pub delay_logged: Option<Millis>,
+    pub delay_logged: Option<MonoTime>,
     /// This sentinel has paused the writers of the old primary, for a coordinated failover.
     pub has_paused: bool,
 }
@@ -283,7 +283,7 @@ pub struct Primary {
     /// The config epoch of the primary's address.
     pub config_epoch: u64,
     /// Start of the current ODOWN state.
-    pub odown_since: Option<Millis>,
+    pub odown_since: Option<MonoTime>,
     /// Replicas, keyed by announced host and port.
     pub replicas: BTreeMap<String, Replica>,
     /// Other sentinels by run id.
@@ -295,7 +295,7 @@ pub struct Primary {
     /// The current or most recent failover.
     pub failover: Failover,
     /// Time of a detected restart, until the server replies as healthy.
-    pub rebooted_at: Option<Millis>,
+    pub rebooted_at: Option<MonoTime>,
 }
 
 impl Primary {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_resp::parse::Value;
 
 use crate::HELLO_CHANNEL;
@@ -93,7 +93,7 @@ impl Round<'_> {
         } else {
             core.timing.info_period
         };
-        let due = |at: Option<Millis>, period| at.is_none_or(|at| core.now - at > period);
+        let due = |at: Option<MonoTime>, period| at.is_none_or(|at| core.now - at > period);
         if due(node.info_at, period) && due(node.info_sent_at, period.min(INFO_PERIOD_BUSY)) {
             let name = renamed(self.options, Part::Primary, "info");
             if core.send(node.link, Purpose::Info, &[&*name]) {

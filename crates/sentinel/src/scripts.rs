@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 
 use crate::addr::Addr;
 use crate::machine::Core;
@@ -38,11 +38,11 @@ pub struct Job {
     /// Number of times the script was started.
     pub tries: u32,
     /// Start time of the current run.
-    pub running_since: Option<Millis>,
+    pub running_since: Option<MonoTime>,
     /// The script's process ID; 0 if it is not running.
     pub pid: u32,
     /// Earliest time of the next attempt.
-    pub not_before: Millis,
+    pub not_before: MonoTime,
     killed: bool,
 }
 
@@ -80,7 +80,7 @@ impl Scripts {
             tries: 0,
             running_since: None,
             pid: 0,
-            not_before: 0,
+            not_before: MonoTime::ZERO,
             killed: false,
         });
         if self.queue.len() > QUEUE_MAX

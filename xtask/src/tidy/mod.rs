@@ -71,7 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "replication",
         ],
     ),
-    ("console", &[]),
+    ("console", &["base"]),
     ("net", &["os", "base", "resp"]),
     (
         "server",

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_u64;
 use thiserror::Error;
 
@@ -156,8 +156,8 @@ impl Saved {
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
         let state = if node.is_connected || is_myself { "connected" } else { "disconnected" };
-        let ping = node.ping_sent_at;
-        let pong = node.pong_at;
+        let ping = node.ping_sent_at.as_millis();
+        let pong = node.pong_at.as_millis();
         let epoch = node.config_epoch;
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
 
@@ -202,8 +202,10 @@ fn number(text: &str) -> Result<u64, Fault> {
     parse_u64(text.as_bytes()).ok_or_else(|| Fault::Number { text: text.to_owned() })
 }
 
-fn time(text: &str) -> Result<Millis, Fault> {
-    Millis::try_from(number(text)?).map_err(|_| Fault::Time { text: text.to_owned() })
+fn time(text: &str) -> Result<UnixTime, Fault> {
+    i64::try_from(number(text)?)
+        .map(UnixTime::from_millis)
+        .map_err(|_| Fault::Time { text: text.to_owned() })
 }
 
 fn port(text: &str) -> Result<u16, Fault> {

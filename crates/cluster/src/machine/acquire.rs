@@ -12,7 +12,7 @@
 //! time runs only after rejoining, and it survives a restart: nodes.conf lists it as importing.
 //! Against the source of an atomic move, the defence lasts for as long as that node holds writes back.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 use ochre_base::plant;
 
 use super::{Key, Machine, Unsaved};
@@ -27,9 +27,9 @@ pub(super) struct Acquired {
     source_shard: NodeId,
     /// The source, if the slot came key by key.
     pub(super) emptied_source: Option<NodeId>,
-    until: Millis,
+    until: MonoTime,
     /// The source of an atomic move, and the time until which it takes no write in the slot.
-    paused_source: Option<(NodeId, Millis)>,
+    paused_source: Option<(NodeId, MonoTime)>,
 }
 
 impl Machine {

@@ -1,6 +1,6 @@
 //! Ownership of slots: claims in headers and UPDATE messages, and whether the cluster can serve.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -365,22 +365,22 @@ impl Machine {
     /// have elected a successor meanwhile. For the same reason nodes that were not heard since the
     /// start do not count. A server that was stopped (SIGSTOP) finds its lease expired before it
     /// reads any new message.
-    pub fn lease(&self) -> Millis {
-        plant!(ServeInMinority, return Millis::MAX);
+    pub fn lease(&self) -> MonoTime {
+        plant!(ServeInMinority, return MonoTime::MAX);
         let timeout = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
-            _ if key == self.me => Millis::MAX,
+            _ if key == self.me => MonoTime::MAX,
             // A replica accepts no writes, so a PONG that gossip reports is sufficient.
             Some(at) if node.is_up() && self.my().facts.is_replica => {
                 at.max(node.pong_at.unwrap_or(at)) + timeout
             }
             Some(at) if node.is_up() => at + timeout,
-            _ => Millis::MIN,
+            _ => MonoTime::MIN,
         };
         let voting = self.nodes.iter().filter(|(_, node)| node.votes());
-        let mut ends: Vec<Millis> = voting.map(|(key, node)| good_until(key, node)).collect();
+        let mut ends: Vec<MonoTime> = voting.map(|(key, node)| good_until(key, node)).collect();
         // In descending order, the middle entry is the last time that a majority reaches.
         ends.sort_unstable_by(|a, b| b.cmp(a));
-        ends.get(ends.len() / 2).copied().unwrap_or(Millis::MAX)
+        ends.get(ends.len() / 2).copied().unwrap_or(MonoTime::MAX)
     }
 }

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -37,7 +37,7 @@ const RANKS_LAST_FOR: Millis = 15_000;
 #[derive(Debug, Default)]
 pub(super) struct Election {
     /// Scheduled time of the vote request.
-    at: Option<Millis>,
+    at: Option<MonoTime>,
     /// Number of better-placed sibling replicas when the election was scheduled.
     rank: usize,
     /// Whether voters should vote even if they have not marked the primary as failed.
@@ -45,7 +45,7 @@ pub(super) struct Election {
     /// Epoch of the request, once it is sent.
     pub(super) epoch: Option<u64>,
     /// Time of the last request.
-    asked_at: Millis,
+    asked_at: MonoTime,
     /// Primaries that voted for this node.
     pub(super) voters: BTreeSet<Key>,
     /// Whether the reason for not holding an election has been logged.
@@ -200,7 +200,7 @@ impl Machine {
 
     /// Adjusts the election delay to updates from other replicas. Returns the time of the vote
     /// request.
-    fn replan(&mut self, primary: Key, at: Millis) -> Millis {
+    fn replan(&mut self, primary: Key, at: MonoTime) -> MonoTime {
         let rank = self.rank(primary);
         if self.now < at && self.is_best(primary) {
             let text = "Myself become the best ranked replica, initiate the election immediately";

@@ -4,7 +4,7 @@
 //! A primary that suspects another one immediately notifies the suspect's replicas, so that they
 //! can confirm the failure and start an election without waiting for the next heartbeats.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -18,7 +18,7 @@ impl Machine {
     /// later.
     fn silence(&self, key: Key) -> Option<Millis> {
         let node = &self.nodes[key];
-        let since = node.ping_sent?.max(node.heard_at.unwrap_or(Millis::MIN));
+        let since = node.ping_sent?.max(node.heard_at.unwrap_or(MonoTime::MIN));
         Some(self.now - since)
     }
 

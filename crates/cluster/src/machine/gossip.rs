@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ochre_base::clock::{MonoTime, UnixTime};
 use ochre_base::plant;
 
 use super::{Key, Machine, Node};
@@ -34,7 +35,7 @@ impl Machine {
             self.add_witness(sender, key);
         }
 
-        let unix_offset = self.unix_offset;
+        let date_at_zero = self.date_at_zero;
         let latest = self.now + CLOCK_SKEW;
         let node = &mut self.nodes[key];
         node.facts.is_reported_up = node.is_failed() && !is_bad;
@@ -45,7 +46,8 @@ impl Machine {
             && node.ping_sent.is_none()
             && node.reports.is_empty()
         {
-            let pong_at = i64::from(entry.pong_s) * 1000 - unix_offset;
+            let date = UnixTime::from_millis(i64::from(entry.pong_s) * 1000);
+            let pong_at = MonoTime::ZERO + (date - date_at_zero);
             if pong_at <= latest && node.pong_at.is_some_and(|known| pong_at > known) {
                 node.pong_at = Some(pong_at);
             }

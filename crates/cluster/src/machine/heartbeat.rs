@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ochre_base::clock::MonoTime;
+
 use super::{Key, Machine, Node};
 use crate::LinkId;
 use crate::output::PubSub;
@@ -119,7 +121,7 @@ impl Machine {
     /// short.
     fn extensions(&self, is_valkey: bool) -> Extensions {
         let me = &self.my().facts;
-        let ttl_s = |until: &i64| ((until - self.now) / 1000).max(0) as u64;
+        let ttl_s = |until: &MonoTime| ((*until - self.now) / 1000).max(0) as u64;
         let forgotten = self.forgotten.iter();
         let forgotten = forgotten.map(|(id, until)| Forgotten { id: *id, ttl_s: ttl_s(until) });
         let common = Extensions {
@@ -192,7 +194,7 @@ impl Machine {
     fn describe(&self, node: &Node) -> Gossip {
         let facts = &node.facts;
         let ClientPorts { port, other_port } = self.order_ports(facts);
-        let seconds = |at: Option<i64>| at.map_or(0, |at| ((at + self.unix_offset) / 1000) as u32);
+        let seconds = |at: Option<MonoTime>| at.map_or(0, |at| self.date_of(at).seconds() as u32);
 
         let role = if facts.is_replica { flags::REPLICA } else { flags::PRIMARY };
         let health = match facts.health {

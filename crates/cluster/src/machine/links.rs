@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 
 use super::{Key, Machine, Unsaved};
@@ -41,7 +41,7 @@ pub(super) struct Link {
     pub(super) sender: Option<NodeId>,
     pub(super) is_outbound: bool,
     pub(super) is_open: bool,
-    pub(super) created_at: Millis,
+    pub(super) created_at: MonoTime,
     /// The local IP address.
     pub(super) local: Option<IpAddr>,
     /// The remote IP address.
@@ -55,7 +55,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    fn new(node: Option<Key>, now: Millis) -> Self {
+    fn new(node: Option<Key>, now: MonoTime) -> Self {
         Self {
             node,
             sender: None,

@@ -10,7 +10,7 @@
 //!
 //! After `cluster-manual-failover-timeout`, the old primary resumes writes.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -22,7 +22,7 @@ use crate::wire::{Body, Header, message_flags};
 #[derive(Debug, Default)]
 pub(super) struct Manual {
     /// Deadline of the failover attempt.
-    until: Millis,
+    until: MonoTime,
     /// In a primary: the replica that takes over.
     replica: Option<Key>,
     /// This node is the primary, and has asked the server to pause writes.

@@ -1,6 +1,6 @@
 //! Replica migration: a primary without a working replica gets one from a primary that has the most.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 use ochre_base::trace::Trace;
 
@@ -34,7 +34,7 @@ impl Machine {
 
     /// Becomes a replica of an orphaned primary, if this replica is the chosen candidate.
     pub(super) fn consider_migration(&mut self) {
-        let is_old = |at: Millis| self.now - at > ORPHAN_DELAY;
+        let is_old = |at: MonoTime| self.now - at > ORPHAN_DELAY;
         let orphan = self.nodes.iter().find(|(_, node)| node.orphaned_at.is_some_and(is_old));
         let Some((orphan, _)) = orphan else { return };
         let Some(mine) = self.my_primary() else { return };

@@ -43,7 +43,7 @@ mod setslot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::{Millis, MonoTime, Now, UnixTime};
 use ochre_base::rng::Rng;
 use ochre_base::trace::{self, Trace};
 
@@ -80,9 +80,9 @@ enum Unsaved {
 
 /// The state machine of one cluster node.
 pub struct Machine {
-    now: Millis,
-    /// Wall clock minus monotonic clock, in milliseconds.
-    unix_offset: Millis,
+    now: MonoTime,
+    /// The date at which the monotonic clock was zero.
+    date_at_zero: UnixTime,
     rng: Rng,
     config: Config,
     facts: Facts,
@@ -97,7 +97,7 @@ pub struct Machine {
     unconfirmed: crate::SlotSet,
     /// In a replica: the primary's SETSLOT commands that cannot be applied yet, with their arrival
     /// times.
-    deferred_steps: BTreeMap<u16, (Action, Millis)>,
+    deferred_steps: BTreeMap<u16, (Action, MonoTime)>,
     links: BTreeMap<LinkId, Link>,
     next_link: LinkId,
     current_epoch: u64,
@@ -106,22 +106,22 @@ pub struct Machine {
     voted_for: Option<NodeId>,
     unknown_vars: String,
     /// Blacklisted nodes and the time at which each ban expires.
-    forgotten: BTreeMap<NodeId, Millis>,
+    forgotten: BTreeMap<NodeId, MonoTime>,
     is_ok: bool,
-    started_at: Millis,
+    started_at: MonoTime,
     /// Last time at which this node reached only a minority of the voting primaries.
-    minority_at: Option<Millis>,
+    minority_at: Option<MonoTime>,
     /// Last time at which `min-sync-replicas` was above 0.
-    synchronous_at: Option<Millis>,
+    synchronous_at: Option<MonoTime>,
     /// Time at which lost nodes were last searched for at the seed addresses.
-    probed_at: Millis,
+    probed_at: MonoTime,
     /// Time of the last PING to a random node.
-    random_ping_at: Millis,
+    random_ping_at: MonoTime,
     election: Election,
     manual: Option<Manual>,
     recovery: Option<recovery::Recovery>,
     /// The last time at which this node has asked its replicas to take over.
-    yielded_at: Option<Millis>,
+    yielded_at: Option<MonoTime>,
     faults: faults::Faults,
     /// Whether this node has learned its address since startup. The address in nodes.conf may be
     /// stale.
@@ -133,7 +133,7 @@ pub struct Machine {
     is_view_stale: bool,
     view: Arc<View>,
     /// Time at which the last view was published.
-    published_at: Millis,
+    published_at: MonoTime,
     /// Address of the primary that the server was instructed to replicate from.
     assigned_primary: Option<(String, u16)>,
     /// Whether the next primary to replicate from belongs to another shard.
@@ -168,7 +168,7 @@ impl Machine {
         };
 
         let mut nodes = Nodes::default();
-        let now_ms = (now.mono_us / 1000) as Millis;
+        let now_ms = now.mono_ms();
         let myself = saved.as_ref().map_or_else(
             || view::Node {
                 shard: NodeId::random(&mut rng),
@@ -181,7 +181,7 @@ impl Machine {
 
         let mut machine = Self {
             now: now_ms,
-            unix_offset: now.unix_ms - now_ms,
+            date_at_zero: now.unix_ms - (now_ms - MonoTime::ZERO),
             rng,
             facts: Facts::default(),
             me,
@@ -244,15 +244,20 @@ impl Machine {
         self.last_vote_epoch
     }
 
+    /// The date of a reading of the monotonic clock, for replies and gossip.
+    fn date_of(&self, at: MonoTime) -> UnixTime {
+        self.date_at_zero + (at - MonoTime::ZERO)
+    }
+
     /// Processes an input and returns the actions to execute, in order.
     pub fn handle(&mut self, now: Now, input: Input<'_>) -> Vec<Output> {
-        let now_ms = (now.mono_us / 1000) as Millis;
+        let now_ms = now.mono_ms();
         self.now = self.now.max(now_ms);
-        let unix_offset = now.unix_ms - now_ms;
+        let date_at_zero = now.unix_ms - (now_ms - MonoTime::ZERO);
         // Ignore rounding jitter, which would shift reported times by a millisecond between
         // replies.
-        if unix_offset.abs_diff(self.unix_offset) > CLOCK_JITTER {
-            self.unix_offset = unix_offset;
+        if (date_at_zero - self.date_at_zero).unsigned_abs() > CLOCK_JITTER {
+            self.date_at_zero = date_at_zero;
         }
         // Changes other than votes and epochs are saved at most ten times a second.
         let least = match input {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 
 use crate::LinkId;
 use crate::id::NodeId;
@@ -32,21 +32,21 @@ pub(crate) struct Node {
     /// Values of nodes.conf that this version does not understand.
     pub(crate) unknown: String,
     /// Time at which the node was added.
-    pub(crate) added_at: Millis,
+    pub(crate) added_at: MonoTime,
     /// Time of the oldest PING without an answer.
-    pub(crate) ping_sent: Option<Millis>,
+    pub(crate) ping_sent: Option<MonoTime>,
     /// Time of the last PONG, including PONGs reported by gossip.
-    pub(crate) pong_at: Option<Millis>,
+    pub(crate) pong_at: Option<MonoTime>,
     /// Time of the node's last message of any kind.
-    pub(crate) heard_at: Option<Millis>,
+    pub(crate) heard_at: Option<MonoTime>,
     /// Time at which the node was marked as failed.
-    pub(crate) failed_at: Option<Millis>,
+    pub(crate) failed_at: Option<MonoTime>,
     /// Time at which the node last reported itself as failed, to yield to a replica that is ahead.
-    pub(crate) yielded_at: Option<Millis>,
+    pub(crate) yielded_at: Option<MonoTime>,
     /// The configuration epoch in the last heartbeat in which the node has claimed slots itself.
     pub(crate) claim_epoch: Option<u64>,
     /// The time of each voting primary's last failure report about the node.
-    pub(crate) reports: BTreeMap<Key, Millis>,
+    pub(crate) reports: BTreeMap<Key, MonoTime>,
     /// The nodes that reach this one, although it has long been marked as failed here.
     pub(crate) witnesses: BTreeSet<Key>,
     /// The outbound connection.
@@ -54,9 +54,9 @@ pub(crate) struct Node {
     /// The inbound connection.
     pub(crate) inbound: Option<LinkId>,
     /// Start of the last connection attempt.
-    pub(crate) tried_at: Option<Millis>,
+    pub(crate) tried_at: Option<MonoTime>,
     /// Time since which there has been no inbound connection.
-    pub(crate) inbound_lost_at: Millis,
+    pub(crate) inbound_lost_at: MonoTime,
     /// Capabilities that the node advertises: the bits of `wire::flags` from 1024 upward.
     pub(crate) capabilities: u16,
     /// Whether a MEET has to be sent instead of a PING.
@@ -66,13 +66,13 @@ pub(crate) struct Node {
     /// Whether replicas may migrate to this primary if it has none (`migrate-to`).
     pub(crate) wants_replicas: bool,
     /// Time since which the primary has had slots but no working replica.
-    pub(crate) orphaned_at: Option<Millis>,
+    pub(crate) orphaned_at: Option<MonoTime>,
     /// Time of the last DNS lookup of the node's host name.
-    pub(crate) resolved_at: Option<Millis>,
+    pub(crate) resolved_at: Option<MonoTime>,
 }
 
 impl Node {
-    pub(crate) fn new(facts: view::Node, now: Millis) -> Self {
+    pub(crate) fn new(facts: view::Node, now: MonoTime) -> Self {
         Self {
             facts,
             slots: SlotSet::default(),

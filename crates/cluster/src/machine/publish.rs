@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime, UnixTime};
 
 use super::{Key, Machine, Node, Nodes, Unsaved};
 use crate::SlotSet;
@@ -112,7 +112,7 @@ impl Machine {
     /// Returns a node's client-visible state, with times converted to the wall clock.
     fn shown(&self, key: Key, ranges: Arc<[(u16, u16)]>) -> view::Node {
         let node = &self.nodes[key];
-        let unix = |at: Option<Millis>| at.map_or(0, |at| at + self.unix_offset);
+        let unix = |at: Option<MonoTime>| at.map_or(UnixTime::ZERO, |at| self.date_of(at));
         let is_me = key == self.me;
         let link = node.link.and_then(|link| self.links.get(&link));
         view::Node {
@@ -135,7 +135,7 @@ impl Machine {
                 links.push(view::Link {
                     node: node.facts.id,
                     is_outbound: link.is_outbound,
-                    created_at: link.created_at + self.unix_offset,
+                    created_at: self.date_of(link.created_at),
                     queued_bytes: link.queued_bytes,
                 });
             }
@@ -193,8 +193,8 @@ impl Machine {
 
             // The file's timestamps are from an earlier process. An unanswered PING stays
             // unanswered.
-            node.ping_sent = (ping_sent_at != 0).then_some(self.now);
-            node.pong_at = (pong_at != 0).then_some(self.now);
+            node.ping_sent = (ping_sent_at != UnixTime::ZERO).then_some(self.now);
+            node.pong_at = (pong_at != UnixTime::ZERO).then_some(self.now);
             node.failed_at = node.is_failed().then_some(self.now);
 
             let key = if node.facts.id == self.my().facts.id {

@@ -1,5 +1,7 @@
 //! Dispatches incoming bus messages.
 
+use ochre_base::clock::MonoTime;
+
 use super::{Key, Machine};
 use crate::LinkId;
 use crate::output::{Level, Output};
@@ -223,7 +225,7 @@ impl Machine {
     }
 
     /// Applies another node's CLUSTER FORGET, unless it names this node or its primary.
-    fn forget_with_others(&mut self, id: crate::NodeId, until: i64) {
+    fn forget_with_others(&mut self, id: crate::NodeId, until: MonoTime) {
         let key = self.nodes.find(&id);
         if key == Some(self.me) || (key.is_some() && key == self.my_primary()) {
             return;

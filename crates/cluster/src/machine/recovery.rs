@@ -11,7 +11,7 @@
 //! nothing beyond the warm-up that every primary has. If it proves to be ahead later, this node
 //! yields then.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_base::plant;
 
 use super::{Key, Machine, WARM_UP};
@@ -27,7 +27,7 @@ pub(super) enum Recovery {
     /// The node waits for the offsets of its replicas.
     Listening,
     /// The node waits for a replica to take over.
-    Yielding { reported_at: Millis },
+    Yielding { reported_at: MonoTime },
 }
 
 impl Machine {

@@ -15,7 +15,7 @@ mod text;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::compat::Compat;
 
 pub use cache::{Listing, ReplyCache};
@@ -90,9 +90,9 @@ pub struct Node {
     /// Whether the connection to the node is open.
     pub is_connected: bool,
     /// Time of the oldest PING without an answer, in milliseconds since the Unix epoch; 0 if there is none.
-    pub ping_sent_at: Millis,
+    pub ping_sent_at: UnixTime,
     /// Time of the last PONG, in milliseconds since the Unix epoch; 0 if there was none.
-    pub pong_at: Millis,
+    pub pong_at: UnixTime,
     /// The node's own configuration epoch. For a replica's effective epoch, see
     /// [`View::config_epoch`].
     pub config_epoch: u64,
@@ -127,8 +127,8 @@ impl Node {
             no_failover: false,
             is_reported_up: false,
             is_connected: false,
-            ping_sent_at: 0,
-            pong_at: 0,
+            ping_sent_at: UnixTime::ZERO,
+            pong_at: UnixTime::ZERO,
             config_epoch: 0,
             offset: 0,
             ranges: Arc::new([]),
@@ -144,7 +144,7 @@ pub struct Link {
     /// Whether this node opened the connection.
     pub is_outbound: bool,
     /// Creation time, in milliseconds since the Unix epoch.
-    pub created_at: Millis,
+    pub created_at: UnixTime,
     /// Size of the send queue, in bytes.
     pub queued_bytes: u64,
 }

@@ -143,7 +143,7 @@ impl View {
             reply.bulk("node");
             reply.bulk(link.node.as_str());
             reply.bulk("create-time");
-            reply.integer(link.created_at);
+            reply.integer(link.created_at.as_millis());
             reply.bulk("events");
             reply.bulk(if link.queued_bytes > 0 { "rw" } else { "r" });
             reply.bulk("send-buffer-allocated");

@@ -15,7 +15,7 @@ fn node(name: &str, port: u16) -> Node {
         port,
         bus_port: port + 10_000,
         is_connected: true,
-        pong_at: 1_797_794_016_963,
+        pong_at: UnixTime::from_millis(1_797_794_016_963),
         config_epoch: 2,
         ..Node::new(id(name))
     }
@@ -28,7 +28,7 @@ pub(crate) fn sample() -> View {
     owners[6] = NO_OWNER;
     let me = Node {
         hostname: "host-1.example".into(),
-        pong_at: 1_797_794_016_000,
+        pong_at: UnixTime::from_millis(1_797_794_016_000),
         config_epoch: 1,
         ranges: Arc::new([(0, 5), (7, 16_383)]),
         ..node("b47f88489104007273c4910a9e778ebd1b3d9ba6", 22_001)
@@ -36,7 +36,7 @@ pub(crate) fn sample() -> View {
     let replica = Node {
         is_replica: true,
         primary: Some(me.id),
-        pong_at: 1_797_794_015_954,
+        pong_at: UnixTime::from_millis(1_797_794_015_954),
         config_epoch: 0,
         ..node("b48564d7fe3a9d85fbade03cdeb077a8ce71ada4", 22_002)
     };
@@ -195,7 +195,12 @@ fn replicas_are_listed_or_the_error_says_why_not() {
 #[test]
 fn cluster_links_replies_as_redis_does() {
     let node = id("78fa5d0412d8d52c0374d989ad7794e58015eaf1");
-    let link = |is_outbound, queued_bytes| Link { node, is_outbound, created_at: 7, queued_bytes };
+    let link = |is_outbound, queued_bytes| Link {
+        node,
+        is_outbound,
+        created_at: UnixTime::from_millis(7),
+        queued_bytes,
+    };
     let view = View { links: vec![link(true, 0), link(false, 9)], ..sample() };
     let expected = |direction: &str, events: &str, bytes: u64| {
         format!(

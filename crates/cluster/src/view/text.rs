@@ -59,8 +59,8 @@ impl View {
         out.push(' ');
         push_flags(out, node, is_myself);
         let primary = node.primary.as_ref().map_or("-", |id| id.as_str());
-        let ping = node.ping_sent_at;
-        let pong = node.pong_at;
+        let ping = node.ping_sent_at.as_millis();
+        let pong = node.pong_at.as_millis();
         let epoch = self.config_epoch(node);
         let state = if node.is_connected || is_myself { "connected" } else { "disconnected" };
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");

@@ -288,7 +288,7 @@ fn log_denial(
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
 
     let mut client = String::new();
-    describe(engine, info, now.steady_ms / 1000, &mut client);
+    describe(engine, info, now.steady_ms.seconds(), &mut client);
     let now = now.unix_ms;
 
     let entry = Entry {
@@ -299,8 +299,8 @@ fn log_denial(
         username: username[..username.len().min(NAME_BYTES)].to_vec(),
         client: shortened(client.trim_end(), OBJECT_BYTES).to_owned(),
         id: 0,
-        created_ms: now,
-        updated_ms: now,
+        created_ms: now.as_millis(),
+        updated_ms: now.as_millis(),
     };
     acl.log().note(entry, settings.acl_log_max);
 }

@@ -6,6 +6,7 @@
 //! order). Source: found by comparing with redis-server 7.0.15; the conformance tests verify the
 //! match.
 
+use ochre_base::clock::UnixTime;
 use ochre_base::slot::slot_of;
 use ochre_base::slot_set::SlotSet;
 use ochre_command::Key;
@@ -32,7 +33,11 @@ pub(crate) fn hex(digest: &Digest) -> String {
 
 /// The fingerprint of all databases. Expired keys do not count, nor those of `hidden` cluster
 /// slots.
-pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: i64) -> Digest {
+pub(crate) fn whole(
+    locked: &Locked<'static>,
+    hidden: Option<&SlotSet>,
+    now_ms: UnixTime,
+) -> Digest {
     let is_shown = |entry: &Entry<'_>| {
         entry.is_live(now_ms) && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
     };
@@ -63,7 +68,12 @@ pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: 
 }
 
 /// The fingerprint of one key's value; zeros when it is absent.
-pub(crate) fn of_key(locked: &Locked<'static>, index: DbIndex, name: &[u8], now_ms: i64) -> Digest {
+pub(crate) fn of_key(
+    locked: &Locked<'static>,
+    index: DbIndex,
+    name: &[u8],
+    now_ms: UnixTime,
+) -> Digest {
     let key = Key::new(name);
     let shard = locked.shard(key.hash);
     let db = shard.db(index);
@@ -97,7 +107,7 @@ impl Sum {
     }
 }
 
-fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, now_ms: i64) {
+fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, now_ms: UnixTime) {
     let db = shard.db(index);
     let stored = db.stored(entry);
     let kind = type_of(&stored);
@@ -139,7 +149,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
             }
         }
         Type::Hash => {
-            let now = now_ms.max(0) as u64;
+            let now = now_ms.as_millis().max(0) as u64;
             for field in stored.hash().into_iter().flat_map(|hash| hash.iter(now)) {
                 let mut part = Sum::default();
                 part.mix(field.name.text(&mut buffer));

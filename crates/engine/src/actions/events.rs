@@ -45,7 +45,7 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if rest.len() > ARGS_MAX {
         words.push("...".to_owned());
     }
-    let unix_s = cx.worker.now.unix_ms / 1000;
+    let unix_s = cx.worker.now.unix_ms.seconds();
     let text = phrase!("{0}", words.join(" "));
     cx.engine.diagnostics.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
 }
@@ -62,7 +62,7 @@ pub(crate) fn note_deletion(engine: &Engine, worker: &mut Worker) {
         Source::Primary => false,
         Source::Clients => {
             let may_be_rest =
-                worker.now.unix_ms / 1000 <= engine.diagnostics.rest_until_s.load(Relaxed);
+                worker.now.unix_ms.seconds() <= engine.diagnostics.rest_until_s.load(Relaxed);
             may_be_rest || is_large(deleted)
         }
     };
@@ -86,8 +86,8 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     let client = engine.clients.by_id(worker.work.writer);
 
     let mut new = Deletion {
-        id: now.unix_ms.unsigned_abs(),
-        last_s: now.unix_ms / 1000,
+        id: now.unix_ms.as_millis().unsigned_abs(),
+        last_s: now.unix_ms.seconds(),
         verb: match deleted.flush {
             None => Verb::Del,
             Some(Flush::Db) => Verb::FlushDb,
@@ -116,7 +116,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
 
     // A flush has freed its memory already.
     let recorder = engine.diagnostics.recorder.lock();
-    let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
+    let before = recorder.samples(1, now.steady_ms.seconds() - 3).map(|sample| sample.memory).max();
     drop(recorder);
     new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
 

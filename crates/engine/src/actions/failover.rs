@@ -20,6 +20,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_config::{Value, table};
 
 use crate::actions::{group, replication};
@@ -113,7 +114,7 @@ fn lead_again(engine: &'static Engine) {
 
 /// Advances the failover if a replica has caught up or the timeout has passed.
 #[cold]
-pub fn tick(engine: &'static Engine, now_ms: i64) {
+pub fn tick(engine: &'static Engine, now_ms: SteadyTime) {
     if engine.failover.is_in_progress() {
         return;
     }

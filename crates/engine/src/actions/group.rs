@@ -63,7 +63,7 @@ fn update_leader_term(engine: &Engine, machine: &Machine, now: BootTime) -> Wake
         return Wake::Nobody;
     };
     let Some(leadership) = machine.leadership().filter(|it| it.term == leader_term.term) else {
-        leader_term.lease_until.store(BootTime::LONG_AGO, SeqCst);
+        leader_term.lease_until.store(BootTime::MIN, SeqCst);
         leader_term.is_over.store(true, SeqCst);
         return Wake::All;
     };

@@ -8,6 +8,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::DbIndex;
@@ -126,7 +127,7 @@ pub fn follow(engine: &Engine) {
     group::close_leader_term(engine);
     let mut descent = descent(engine);
     descent.start = None;
-    engine.history.yields_until_ms.store(0, Ordering::Release);
+    engine.history.yields_until_ms.store(SteadyTime::ZERO, Ordering::Release);
     engine.log.follow();
 }
 

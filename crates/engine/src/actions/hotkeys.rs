@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::UnixTime;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Group, KeyFlags, Special};
 use smallvec::SmallVec;
@@ -12,7 +13,7 @@ use crate::state::hotkeys::{Moment, Tracking};
 use crate::state::registry::Row;
 
 impl Moment {
-    pub(crate) fn take(engine: &Engine, at_ms: i64) -> Self {
+    pub(crate) fn take(engine: &Engine, at_ms: UnixTime) -> Self {
         let stats = engine.counters();
         Self { at_ms, cpu: engine.host.facts().cpu, net: stats.net_in + stats.net_out }
     }
@@ -66,7 +67,7 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
 }
 
 /// Stops tracking once DURATION has passed.
-pub(crate) fn end_when_due(engine: &Engine, now_ms: i64) {
+pub(crate) fn end_when_due(engine: &Engine, now_ms: UnixTime) {
     if !engine.hotkeys.is_active() {
         return;
     }
@@ -80,7 +81,7 @@ pub(crate) fn end_when_due(engine: &Engine, now_ms: i64) {
 }
 
 /// Stops tracking. Returns false if it was not active.
-pub(crate) fn end(engine: &Engine, tracking: &mut Option<Tracking>, at_ms: i64) -> bool {
+pub(crate) fn end(engine: &Engine, tracking: &mut Option<Tracking>, at_ms: UnixTime) -> bool {
     let Some(tracking) = tracking.as_mut().filter(|tracking| tracking.ended.is_none()) else {
         return false;
     };

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
+use std::time::Duration;
 
 use ochre_replication::group::{Address, Config, ConnectedReplica, MARK, Membership, Party, Slots};
 
@@ -69,7 +70,7 @@ pub(crate) fn await_switch_off(engine: &Engine) {
     let deadline = engine.host.boot_time() + TIMEOUT_MS;
     engine.group.changed.notify_all();
     while engine.group.is_on() && engine.host.boot_time() < deadline {
-        engine.host.sleep(0.001);
+        engine.host.sleep(Duration::from_millis(1));
     }
 }
 

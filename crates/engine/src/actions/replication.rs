@@ -141,7 +141,7 @@ impl AckWait {
     fn counts(&self, engine: &Engine) -> (u64, u64) {
         let is_disk = self.local.is_some();
         if matches!(self.replicas, Required::Confirmed(_))
-            && !engine.cluster.is_trusted((engine.host.ticks_ns() / 1_000_000) as i64)
+            && !engine.cluster.is_trusted(engine.host.now().mono_ms())
         {
             // Another node may have taken over, so these replicas' acknowledgements guarantee
             // nothing.

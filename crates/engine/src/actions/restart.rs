@@ -9,6 +9,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 use ochre_keyspace::log::Effects;
@@ -57,7 +58,7 @@ pub(crate) fn compare_with_replica(
     engine: &Engine,
     replica: &Lineage,
     keeps_data: bool,
-    now_ms: i64,
+    now_ms: SteadyTime,
 ) -> Relation {
     let mut descent = history::descent(engine);
     let Descent { lineage, start, .. } = &mut *descent;
@@ -91,7 +92,7 @@ pub(crate) fn compare_with_replica(
     }
 
     plant!(AlwaysAhead, is_ahead = true);
-    if is_ahead && keeps_data && until_ms.load(Ordering::Acquire) == 0 {
+    if is_ahead && keeps_data && until_ms.load(Ordering::Acquire) == SteadyTime::ZERO {
         until_ms.store(now_ms + YIELD_MS, Ordering::Release);
         start.yielded_volume = Some(own_volume);
         drop(descent);
@@ -125,7 +126,7 @@ pub(crate) fn compare_with_replica(
 
 /// Whether this primary waits for a replica to take over.
 #[inline]
-pub fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
+pub fn is_yielding(engine: &Engine, now_ms: SteadyTime) -> bool {
     now_ms < engine.history.yields_until_ms.load(Ordering::Acquire)
         && engine.settings().restart_protection
 }
@@ -134,13 +135,13 @@ pub fn is_yielding(engine: &Engine, now_ms: i64) -> bool {
 ///
 /// It is the offset at the start. The log has grown since, if only by expired keys, but under a
 /// replication ID that no replica which is ahead knows.
-pub(crate) fn yielded_offset(engine: &Engine, now_ms: i64) -> Option<u64> {
+pub(crate) fn yielded_offset(engine: &Engine, now_ms: SteadyTime) -> Option<u64> {
     let offset = engine.history.descent.lock().start.as_ref()?.offset;
     is_yielding(engine, now_ms).then_some(offset)
 }
 
 /// The steady millisecond at which a replica last had writes that this primary has restarted without.
-pub(crate) fn found_lacking_ms(engine: &Engine) -> Option<i64> {
+pub(crate) fn found_lacking_ms(engine: &Engine) -> Option<SteadyTime> {
     engine.history.descent.lock().start.as_ref()?.found_lacking_ms
 }
 

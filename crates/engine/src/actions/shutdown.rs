@@ -17,7 +17,9 @@
 //! Source: the published description of SHUTDOWN; redis-server 7.0.15.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::plant;
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
@@ -94,7 +96,7 @@ fn log_replica_lag(engine: &Engine, end: u64) {
 }
 
 /// Shuts down, or starts to wait for replicas. Joins a shutdown that is in progress.
-pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> ShutdownStatus {
+pub fn begin(engine: &'static Engine, order: Order, now_ms: SteadyTime) -> ShutdownStatus {
     if order.safe && !order.force && engine.cluster.owns_slots() {
         engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
         return ShutdownStatus::Failed;
@@ -112,7 +114,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> ShutdownStat
 
     let timeout_s = engine.settings().shutdown_timeout_s;
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
-    let deadline_ms = if order.now { now_ms } else { now_ms.saturating_add(timeout_ms) };
+    let deadline_ms = if order.now { now_ms } else { now_ms + timeout_ms };
 
     let barrier = engine.pause_writes(PauseCause::Shutdown, true);
     let new =
@@ -138,7 +140,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> ShutdownStat
 }
 
 /// Whether the wait is over: the running commands have ended, and the replicas have their effects.
-fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
+fn may_finish(engine: &Engine, stage: &Stage, now_ms: SteadyTime) -> bool {
     // A busy script may never end, so the shutdown does not wait for it.
     if engine.scripts.is_busy() {
         return true;
@@ -158,7 +160,7 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
 
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.
 #[cold]
-pub fn tick(engine: &'static Engine, now_ms: i64) {
+pub fn tick(engine: &'static Engine, now_ms: SteadyTime) {
     let order = {
         let mut stage = engine.shutdown.lock();
         let Some(stage) = stage.as_mut().filter(|stage| !stage.is_final) else { return };
@@ -270,9 +272,9 @@ fn ask_to_take_over(engine: &Engine, node: &NodeId) -> Result<(), AskError> {
 
 fn await_successor(engine: &Engine) {
     /// Interval between checks of whether this node still owns slots, in seconds.
-    const STEP_S: f64 = 0.01;
+    const STEP: Duration = Duration::from_millis(10);
     let timeout_ms = engine.settings().cluster.manual_failover_timeout_ms;
-    let deadline_ms = engine.host.now().steady_ms.saturating_add(timeout_ms);
+    let deadline_ms = engine.host.now().steady_ms + timeout_ms;
     while engine.cluster.owns_slots() {
         plant!(ExitBeforeElection, return);
         if engine.host.now().steady_ms > deadline_ms {
@@ -280,6 +282,6 @@ fn await_successor(engine: &Engine) {
                 .host
                 .log("No replica has won the election in time. Shutting down anyway.");
         }
-        engine.host.sleep(STEP_S);
+        engine.host.sleep(STEP);
     }
 }

@@ -76,7 +76,7 @@ fn note(
         (large_reply, LogKind::LargeReply, &settings.large_replies, call.reply_bytes),
     ] {
         if is_due {
-            let unix_s = cx.worker.now.unix_ms / 1000;
+            let unix_s = cx.worker.now.unix_ms.seconds();
             cx.engine.command_log(kind, |log| {
                 log.push(unix_s, value, shown, call.clone(), limits(rule));
             });

@@ -58,7 +58,7 @@ impl Context<'_> {
     fn note_latency(&self, row: &Row, time_ns: u64) {
         let fast = row.spec.flags.contains(Flags::FAST);
         let event = if fast { "fast-command" } else { "command" };
-        let now = self.worker.now.unix_ms / 1000;
+        let now = self.worker.now.unix_ms.seconds();
         self.engine.latency(|monitor| monitor.add(event, now, time_ns / 1_000_000));
     }
 
@@ -106,7 +106,7 @@ impl Context<'_> {
         let calls = &worker.calls[worker.calls_attributed..];
         if let Some((row, _)) = calls.last() {
             info.last_row.store(row + 1, Ordering::Relaxed);
-            info.last_seen.store(worker.now.steady_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms.seconds(), Ordering::Relaxed);
             ClientInfo::add(&info.commands, calls.len() as u64);
         }
         worker.calls_attributed = worker.calls.len();

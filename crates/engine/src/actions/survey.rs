@@ -3,6 +3,8 @@
 //! A script or a slow command can hold shards for long. It brings their numbers of keys up to date
 //! before it changes them. Those numbers stand in for a shard that stays busy.
 
+use std::time::Duration;
+
 use ochre_keyspace::census::KeyCounts;
 use ochre_keyspace::lock::Locked;
 
@@ -45,7 +47,7 @@ pub fn survey(engine: &Engine, reach: Reach<'_>) -> Survey {
                 break;
             }
             left_ms -= 1;
-            engine.host.sleep(0.001);
+            engine.host.sleep(Duration::from_millis(1));
         }
     }
     Survey { counts: engine.shards.counts(), is_stale }
@@ -54,7 +56,7 @@ pub fn survey(engine: &Engine, reach: Reach<'_>) -> Survey {
 /// Does the costly part of the census, and keeps the numbers of busy shards recent. One event loop
 /// calls it once a second.
 pub(crate) fn renew(engine: &Engine, now: ochre_base::clock::Now) {
-    engine.shards.sample_ttls((now.steady_ms / 1000) as usize, now.unix_ms);
+    engine.shards.sample_ttls((now.steady_ms.seconds()) as usize, now.unix_ms);
     let view = engine.cluster.handle().map(|handle| handle.view());
     for id in engine.shards.uncounted(view.as_ref().map(|view| &view.elsewhere)) {
         engine.shards.try_recount(id, now.unix_ms);

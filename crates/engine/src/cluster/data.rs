@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::{Millis, Now, SteadyTime};
 use ochre_base::slot::{SLOTS, stretch};
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, ShardChange, View};
@@ -59,7 +59,7 @@ pub struct NodeData {
     /// The primary that the server was last asked to replicate from.
     wanted: Option<Primary>,
     /// The steady time since which this empty primary has had live replicas that do not reach it.
-    alone_since_ms: Cell<Option<Millis>>,
+    alone_since_ms: Cell<Option<SteadyTime>>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
 
@@ -83,7 +83,7 @@ impl NodeData {
     }
 
     /// Whether this primary reaches no majority of its group, while its replicas could form one.
-    fn should_step_down(&self, now_ms: Millis) -> bool {
+    fn should_step_down(&self, now_ms: SteadyTime) -> bool {
         let engine = self.engine;
         let has_successors = || engine.cluster.replicas_alive() > engine.settings().sync_replicas;
         if !engine.group.is_on() {
@@ -138,7 +138,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                 membership::leave_group(engine);
             }
             Job::Pause(limit) => {
-                let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
+                let until_ms = engine.host.now().steady_ms + limit.as_millis() as i64;
                 engine
                     .pauses
                     .cluster_failover_ends_ms

@@ -70,7 +70,7 @@ pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
 
 /// Aborts an import, and tells the source the reason. The caller closes the connection afterwards.
 pub(crate) fn refuse(cx: &mut Context<'_>, import: &Move, why: &str) {
-    abort(cx.engine, import, why, cx.worker.now.steady_ms / 1000);
+    abort(cx.engine, import, why, cx.worker.now.steady_ms.seconds());
     cx.reply().error(format!("ERR {why}"));
     cx.session.close_after_reply = true;
 }

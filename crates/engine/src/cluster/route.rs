@@ -142,7 +142,7 @@ fn stays_in(slot: u16, pattern: &[u8]) -> bool {
 // HOT PATH: no allocation and no write to shared memory.
 #[inline]
 fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
-    let has_lease = handle.has_lease((worker.now.mono_us / 1000) as i64);
+    let has_lease = handle.has_lease(worker.now.mono_ms());
     let view = worker.cluster_view(handle);
     let slot = slot_of(key);
     has_lease
@@ -169,7 +169,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
 
     let is_exec = row.spec.special == Special::Exec;
     // The lease is read first, because a renewed one does not hold for an older view.
-    let has_lease = handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
+    let has_lease = handle.has_lease(cx.worker.now.mono_ms());
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
     let view = Arc::clone(cx.worker.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
@@ -430,7 +430,7 @@ pub(crate) fn refusal_in_script(
     let slot = first?;
 
     // A script without declared keys has passed the gate whatever the cluster's state is.
-    if !view.is_ok || !handle.has_lease((cx.worker.now.mono_us / 1000) as i64) {
+    if !view.is_ok || !handle.has_lease(cx.worker.now.mono_ms()) {
         if !cx.worker.runtime.settings.cluster.reads_when_down {
             return Some(SCRIPT_WHILE_DOWN);
         }

@@ -8,6 +8,7 @@
 //! must decide.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ochre_base::clock::BootTime;
 use ochre_base::plant;
@@ -24,7 +25,7 @@ use crate::state::pause::Pause;
 use crate::state::slot_migration::{Move, Side};
 
 /// The time between two looks at whether an entry is committed, in seconds.
-const POLL_S: f64 = 0.001;
+const POLL: Duration = Duration::from_millis(1);
 /// The time between two log lines about a move that stays open.
 const REMINDER_MS: i64 = 30_000;
 
@@ -90,7 +91,7 @@ pub fn record(engine: &Engine, job: &Move) -> bool {
     plant!(GrantEarly, return true);
     let deadline = engine.host.boot_time() + engine.settings().sync_timeout_ms;
     while commit_point.outcome() == Outcome::Waiting && engine.host.boot_time() < deadline {
-        engine.host.sleep(POLL_S);
+        engine.host.sleep(POLL);
     }
     commit_point.outcome() == Outcome::Committed
 }
@@ -115,7 +116,7 @@ pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool
 
 /// Ends an import in any state. Its keys are deleted, unless the membership has its slots.
 pub(crate) fn give_up_import(engine: &Engine, import: &Move, why: &str) {
-    import.fail(why, engine.host.now().steady_ms / 1000);
+    import.fail(why, engine.host.now().steady_ms.seconds());
     engine.host.log(&format!("Slot migration {} has ended: {why}", import.name));
     engine.cluster.leaving().extend(import.slots());
 }

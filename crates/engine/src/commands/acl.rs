@@ -366,7 +366,7 @@ fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         reply.bulk("username");
         reply.bulk(&entry.username);
         reply.bulk("age-seconds");
-        reply.double((now - entry.updated_ms) as f64 / 1000.0);
+        reply.double((now.as_millis() - entry.updated_ms) as f64 / 1000.0);
         reply.bulk("client-info");
         reply.bulk(&entry.client);
         if numbered {

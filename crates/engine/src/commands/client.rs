@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
@@ -300,7 +301,7 @@ fn setinfo(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn refresh(cx: &mut Context<'_>, row: &Row) {
     let info = &cx.session.info;
     info.last_row.store(row.id + 1, Ordering::Relaxed);
-    info.last_seen.store(cx.worker.now.steady_ms / 1000, Ordering::Relaxed);
+    info.last_seen.store(cx.worker.now.steady_ms.seconds(), Ordering::Relaxed);
     info.output_bytes.store(cx.out.pending() as u64, Ordering::Relaxed);
     if cx.worker.runtime.settings.compat == Compat::Valkey9 {
         // Valkey takes a command out of the buffer before it runs.
@@ -311,7 +312,7 @@ fn refresh(cx: &mut Context<'_>, row: &Row) {
 fn info(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
     let mut text = String::new();
-    describe(cx.engine, &cx.session.info, cx.worker.now.steady_ms / 1000, &mut text);
+    describe(cx.engine, &cx.session.info, cx.worker.now.steady_ms.seconds(), &mut text);
     cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
@@ -321,7 +322,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let me = cx.session.id();
     let compat = cx.runtime().settings.compat;
     let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(cx, name))?;
-    let now = cx.worker.now.steady_ms / 1000;
+    let now = cx.worker.now.steady_ms.seconds();
     let mut text = String::new();
     for info in cx.engine.clients.all() {
         if filter.accepts(&info, now) {
@@ -346,7 +347,7 @@ fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     } else {
         Filter::parse_kill(&args[2..], me, compat, &|name| is_user(cx, name))?
     };
-    let now = cx.worker.now.steady_ms / 1000;
+    let now = cx.worker.now.steady_ms.seconds();
     let victims: Vec<Arc<ClientInfo>> =
         cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
     let count = victims.len();
@@ -428,15 +429,18 @@ fn pause(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let until = now.checked_add(ms).ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
     // A new pause never weakens the current one: keep the later deadline and the stricter mode.
     let stricter = if cx.engine.pause(now) == Pause::All { Pause::All } else { mode };
-    let until =
-        until.max(if cx.engine.pause(now) == Pause::Off { 0 } else { cx.engine.pauses.until_ms() });
+    let until = until.max(if cx.engine.pause(now) == Pause::Off {
+        SteadyTime::ZERO
+    } else {
+        cx.engine.pauses.until_ms()
+    });
     cx.engine.pauses.set(stricter, until);
     cx.reply().ok();
     Ok(())
 }
 
 fn unpause(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    cx.engine.pauses.set(Pause::Off, 0);
+    cx.engine.pauses.set(Pause::Off, SteadyTime::ZERO);
     cx.engine.send_to_all(|| Message::Wake);
     cx.reply().ok();
     Ok(())

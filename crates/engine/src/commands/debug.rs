@@ -1,6 +1,7 @@
 //! DEBUG: the subcommands that the tests of Redis and Valkey use, where they apply here.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ochre_base::buffer::resize_zeroed;
 use ochre_base::compat::Compat;
@@ -304,7 +305,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     let _stopped = stop_clients(cx)?;
     if save {
-        let claim = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms / 1000);
+        let claim = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms.seconds());
         let claim = claim.ok_or(ReplyError::fixed("ERR Background save already in progress"))?;
         engine.host.save(engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
     }
@@ -343,7 +344,7 @@ fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'
     if engine.loading.is_on() || engine.loading.is_async() {
         return Err(gate::loading_error(cx.worker.runtime.settings.compat));
     }
-    let loading = engine.loading.begin(cx.worker.now.steady_ms / 1000, 0);
+    let loading = engine.loading.begin(cx.worker.now.steady_ms.seconds(), 0);
     drop(engine.shards.lock_all());
     Ok((loading, stream))
 }
@@ -390,7 +391,7 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     let _stopped = stop_clients(cx)?;
     // A rewrite that has just begun ends soon; this command is for tests.
-    let now_s = cx.worker.now.steady_ms / 1000;
+    let now_s = cx.worker.now.steady_ms.seconds();
     if cx.engine.saves.running().is_some() {
         cx.engine.saves.await_idle(LOADAOF_WAIT);
     }
@@ -460,7 +461,7 @@ fn sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let seconds = parse_f64(args[2]).filter(|s| (0.0..1e6).contains(s)).ok_or(SYNTAX)?;
     // Redis' replication link stalls too.
     cx.engine.primary_link.halt(true);
-    cx.engine.host.sleep(seconds);
+    cx.engine.host.sleep(Duration::from_secs_f64(seconds));
     cx.engine.primary_link.halt(false);
     // Later commands of a transaction must see keys as expired.
     cx.worker.read_clock(cx.engine);

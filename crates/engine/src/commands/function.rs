@@ -366,7 +366,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> HandlerResult {
                 reply.bulk(word);
             }
             reply.bulk("duration_ms");
-            reply.integer((now.saturating_sub(slow.since_ns) / 1_000_000) as i64);
+            reply.integer(((now - slow.since_ns) / 1_000_000) as i64);
         }
     }
 

@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::UnixTime;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{Flags, Group};
@@ -164,7 +165,7 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     }
     hot.clear(Some(wanted));
     hot.ratio.store(wanted.ratio, Ordering::Relaxed);
-    let until_ms = wanted.duration_ms.map_or(i64::MAX, |ms| now_ms.saturating_add(ms));
+    let until_ms = wanted.duration_ms.map_or(UnixTime::MAX, |ms| now_ms + ms);
     hot.until_ms.store(until_ms, Ordering::Relaxed);
     *tracking = Some(Tracking { wanted, began: Moment::take(engine, now_ms), ended: None });
     hot.active.store(true, Ordering::Relaxed);
@@ -253,7 +254,7 @@ impl Field {
     }
 }
 
-fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static str, Field)> {
+fn report(engine: &Engine, tracking: &Tracking, now_ms: UnixTime) -> Vec<(&'static str, Field)> {
     let Tracking { wanted, began, ended } = *tracking;
     let ended = ended.unwrap_or_else(|| Moment::take(engine, now_ms));
 
@@ -280,7 +281,7 @@ fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static st
         ("selected-slots", Field::Slots),
         ("all-commands-all-slots-us", number(time_ns / 1000)),
         ("net-bytes-all-commands-all-slots", number(bytes)),
-        ("collection-start-time-unix-ms", Field::Number(began.at_ms)),
+        ("collection-start-time-unix-ms", Field::Number(began.at_ms.as_millis())),
         ("collection-duration-ms", Field::Number(ended.at_ms - began.at_ms)),
     ];
 

@@ -136,7 +136,7 @@ fn reset(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn latency_graph(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let now = cx.worker.now.unix_ms / 1000;
+    let now = cx.worker.now.unix_ms.seconds();
     let name = String::from_utf8_lossy(args[2]).into_owned();
     let drawn = cx
         .engine

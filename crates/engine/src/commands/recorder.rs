@@ -182,7 +182,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
     let mut reply = cx.reply();
     reply.map(3);
-    put_numbers(&mut reply, &[("now", now.unix_ms.unsigned_abs() / 1000)]);
+    put_numbers(&mut reply, &[("now", now.unix_ms.seconds().unsigned_abs())]);
     reply.bulk("columns");
     reply.array(columns.len());
     for name in &columns {

@@ -391,7 +391,7 @@ fn run_one(
         monitor::feed(cx, row, args);
     }
 
-    let time = cx.engine.host.ticks_ns().saturating_sub(start_ns);
+    let time = cx.engine.host.ticks_ns() - start_ns;
     let replied = cx.out.pending().saturating_sub(before);
     if cx.counts_slots() {
         cx.note_slots(row, args);

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::pacer::Pace;
 use ochre_keyspace::compression::training::{self, Store};
 use ochre_keyspace::lock::ShardId;
@@ -38,7 +39,7 @@ const ESTIMATE_AGE_MS: i64 = 3_600_000;
 /// The server's shards, as a background thread visits them.
 struct Background {
     engine: &'static Engine,
-    slept_at_ns: Cell<u64>,
+    slept_at_ns: Cell<Ticks>,
 }
 
 impl Store for Background {
@@ -60,7 +61,7 @@ impl Store for Background {
             if has_time && let Some(result) = engine.shards.try_lock_one(id, &mut visit) {
                 return Some(result);
             }
-            engine.host.sleep(STRETCH_NS as f64 / 1e9);
+            engine.host.sleep(Duration::from_nanos(STRETCH_NS));
             self.slept_at_ns.set(engine.host.ticks_ns());
             has_time = true;
         }
@@ -84,12 +85,16 @@ fn end_first_round(engine: &Engine) {
     let was_in_vain = is_well_filled && !engine.shards.compression.has_dictionary();
 
     engine.compressor.was_in_vain.store(was_in_vain, SeqCst);
-    engine.compressor.awaited_until_ns.store(0, SeqCst);
+    engine.compressor.awaited_until_ns.store(Ticks::ZERO, SeqCst);
     engine.send_to_all(|| Message::Wake);
 }
 
 /// The last estimate, unless the data has changed much. Starts a new one if that is due.
-pub(crate) fn estimate(engine: &'static Engine, keys: usize, now_ms: i64) -> Option<Estimate> {
+pub(crate) fn estimate(
+    engine: &'static Engine,
+    keys: usize,
+    now_ms: SteadyTime,
+) -> Option<Estimate> {
     if keys == 0 {
         return Some(Estimate { bytes: None, keys, at_ms: now_ms });
     }
@@ -123,13 +128,13 @@ fn start(
         compressor.awaited_until_ns.store(began_ns + WRITERS_WAIT_NS, SeqCst);
     }
     let run = move || {
-        work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns);
+        work(&Background { engine, slept_at_ns: began_ns.into() }, began_ns.as_nanos());
         if is_first_round {
             end_first_round(engine);
         }
 
         let now_ns = engine.host.ticks_ns();
-        let took = Duration::from_nanos(now_ns.saturating_sub(began_ns));
+        let took = Duration::from_nanos(now_ns - began_ns);
         compressor.pacer.lock().charge(PACE, took, now_ns);
         compressor.is_running.store(false, SeqCst);
     };

@@ -10,7 +10,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
+use ochre_base::pacer::{Pace, Pacer};
 use ochre_keyspace::detach::type_of;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
@@ -24,8 +27,9 @@ use crate::state::prefix_walk::{PrefixWalk, Usage};
 const STRETCH_KEYS: u64 = 2000;
 /// Number of keys that the prefix scan visits at full speed, before it is throttled.
 const QUICK_KEYS: u64 = 40_000;
-/// Sleep time of the prefix scan, as a multiple of the preceding work time.
-const REST_FACTOR: f64 = 19.0;
+/// The throttled prefix scan takes a twentieth of a thread's time.
+const PACE: Pace =
+    Pace { percent: 5, burst: Duration::ZERO, longest_rest: Duration::from_millis(100) };
 /// Buckets scanned per lock acquisition.
 const BUCKETS: usize = 4;
 /// Time between two published estimates, in milliseconds.
@@ -89,7 +93,8 @@ pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usi
 
 impl Walker {
     fn finish(mut self, engine: &Engine, walk: &PrefixWalk) {
-        let mut published_ms = 0;
+        let mut published_ms = SteadyTime::ZERO;
+        let mut pacer = Pacer::default();
         while !self.left.is_empty() && !walk.is_cancelled.load(Relaxed) && !engine.is_stopping() {
             let began_ns = engine.host.ticks_ns();
             let before = self.visited;
@@ -101,8 +106,10 @@ impl Walker {
                 published_ms = now_ms;
             }
             if !is_quick || self.visited == before {
-                let worked_s = engine.host.ticks_ns().saturating_sub(began_ns) as f64 / 1e9;
-                engine.host.sleep((worked_s * REST_FACTOR).clamp(0.001, 0.1));
+                let now_ns = engine.host.ticks_ns();
+                pacer.charge(PACE, Duration::from_nanos(now_ns - began_ns), now_ns);
+                let rest = Duration::from_nanos(pacer.resumes_ns() - now_ns);
+                engine.host.sleep(rest.max(Duration::from_millis(1)));
             }
         }
     }

@@ -31,7 +31,7 @@ pub fn record(engine: &Engine, now: Now) {
         engine.diagnostics.recorder.lock().add(&sample);
         note_cut_offs(engine, &totals_before, &totals);
         for (kind, text) in changes(&state_before, &observed_state) {
-            engine.diagnostics.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
+            engine.diagnostics.events.lock().add(now.unix_ms.seconds(), kind, text, Who::default());
         }
     }
     *engine.diagnostics.last.lock() = Some((totals, observed_state));
@@ -104,7 +104,7 @@ fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
     let online = replicas.iter().filter(|replica| replica.has_loaded.load(Relaxed));
     let acknowledged = online.map(|replica| replica.acknowledged.load(Relaxed)).min();
     Sample {
-        end_s: now.steady_ms / 1000,
+        end_s: now.steady_ms.seconds(),
         length_ms: u32::try_from(now.steady_ms - before.steady_ms).unwrap_or(u32::MAX),
         counts: std::array::from_fn(|at| grown(before.counts[at], now.counts[at]) as f32),
         buckets: std::array::from_fn(|at| grown(before.buckets[at], now.buckets[at]) as f32),

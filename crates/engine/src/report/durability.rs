@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_config::Compat;
 use ochre_observe::report::{Part, Report, Table, Value};
 use ochre_observe::{fields, parts};
@@ -20,7 +21,7 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
     let saves = engine.saves.state();
     let under_way = saves.running().is_some();
     let is_rewrite = saves.running() == Some(Work::Rewrite);
-    let now_s = server.now.steady_ms / 1000;
+    let now_s = server.now.steady_ms.seconds();
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !is_rewrite;
 
@@ -244,7 +245,11 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
     }
 
     if !up {
-        let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
+        let since = if view.down_since_ms > SteadyTime::ZERO {
+            (now_ms - view.down_since_ms) / 1000
+        } else {
+            -1
+        };
         fields!(out, MASTER_LINK_DOWN_SINCE_SECONDS: since,);
     }
     if view.keeps_data {

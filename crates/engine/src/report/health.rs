@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{MonoTime, Now, SteadyTime};
 use ochre_cluster::view::Health;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA};
 use ochre_observe::findings::{Evidence, Finding, find, output_warning};
@@ -56,7 +56,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
 
     engine.command_log(LogKind::Slow, |log| {
         fields!(out, SLOWLOG_LENGTH: log.len());
-        let recent = log.latest(1000).filter(|it| server.now.unix_ms / 1000 - it.unix_s < 3600);
+        let recent = log.latest(1000).filter(|it| server.now.unix_ms.seconds() - it.unix_s < 3600);
         if let Some(entry) = recent.max_by_key(|entry| entry.value) {
             let name = entry.args.first().map(|name| shown(name, 32).to_uppercase());
             fields!(out,
@@ -114,7 +114,7 @@ fn replication(server: &Observed, out: &mut Report) {
     let diagnostics = &server.engine.diagnostics;
     fields!(out,
         FULL_SYNCS_LAST_HOUR: diagnostics.full_syncs_since(now_ms - 3_600_000),
-        HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(i64::MIN) > 0),
+        HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(SteadyTime::MIN) > 0),
         MASTER_FAILED_SYNCS: server.engine.primary_link.view().failed_syncs,
     );
     if let Some(copy) = &*server.engine.history.set_aside.lock() {
@@ -209,8 +209,8 @@ pub fn findings(engine: &'static Engine) -> Vec<Finding> {
 
 fn findings_in(engine: &Engine, now: Now, report: &Report) -> Vec<Finding> {
     let deletions = &engine.diagnostics.deletions.lock().all().to_vec();
-    let unix_s = now.unix_ms / 1000;
-    let steady_s = now.steady_ms / 1000;
+    let unix_s = now.unix_ms.seconds();
+    let steady_s = now.steady_ms.seconds();
     find(&Evidence {
         report,
         recorder: &engine.diagnostics.recorder.lock(),
@@ -309,7 +309,7 @@ pub fn liveness(engine: &Engine) -> Result<(), Unhealthy> {
     for index in 0..engine.mailboxes.len() as u16 {
         let turned_ms = engine.stats(index).turned_ms;
         // `turned_ms` is 0 before the first iteration, so the monotonic clock bounds the time.
-        let idle_ms = (now.steady_ms - turned_ms).min((now.mono_us / 1000) as i64);
+        let idle_ms = (now.steady_ms - turned_ms).min(now.mono_ms() - MonoTime::ZERO);
         if idle_ms >= STUCK_MS {
             return Err(Unhealthy::LoopStuck { index, seconds: idle_ms / 1000 });
         }

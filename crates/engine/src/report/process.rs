@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_config::{Compat, VALKEY};
 use ochre_keyspace::lazyfree;
 use ochre_observe::report::{Report, Table, Value};
@@ -47,7 +48,7 @@ pub(crate) fn built_in_modules() -> Vec<(&'static str, i64)> {
 pub(super) fn server(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
     let now_us = server.now.unix_us;
-    let uptime = server.now.steady_ms / 1000 - facts.started_s;
+    let uptime = server.now.steady_ms.seconds() - facts.started_s;
     let config = server.engine.config.lock();
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);
@@ -88,7 +89,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         HZ: server.runtime.settings.hz,
         CONFIGURED_HZ: server.runtime.settings.hz,
         CLIENTS_HZ: 1,
-        LRU_CLOCK: (server.now.unix_ms / 1000) & 0xFF_FFFF,
+        LRU_CLOCK: (server.now.unix_ms.seconds()) & 0xFF_FFFF,
         EXECUTABLE: facts.executable,
         CONFIG_FILE: file,
         IO_THREADS_ACTIVE: server.engine.active_loops() > 1,
@@ -119,7 +120,7 @@ fn human(bytes: usize) -> String {
 
 /// The figures of the allocator and the kernel. They cost more than all the rest of INFO, so they
 /// may be as old as in Redis.
-pub(crate) fn recent_memory_facts(engine: &Engine, now_ms: i64) -> MemoryFacts {
+pub(crate) fn recent_memory_facts(engine: &Engine, now_ms: SteadyTime) -> MemoryFacts {
     const AGE_MAX_MS: i64 = 100;
     let known = *engine.memory_facts.lock();
     if let Some((at_ms, facts)) = known

@@ -127,10 +127,10 @@ pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Result<Locked<'
 /// exclusive commands of a batch skip the check until together they count as slow.
 fn exclusive_turn(cx: &mut Context<'_>) -> Result<(), Obstacle> {
     let worker = &mut **cx.worker;
-    if worker.runner.is_exclusive() && worker.now.mono_us < worker.turn_ends_us {
+    if worker.runner.is_exclusive() && worker.now.ticks < worker.turn_ends_ns {
         return Ok(());
     }
-    worker.turn_ends_us = worker.now.mono_us + SLOW_NS / 1000;
+    worker.turn_ends_ns = worker.now.ticks + SLOW_NS;
     worker.runner.release();
     worker.runner.yield_to(cx.session.ticket.as_ref(), None, false)
 }
@@ -409,8 +409,7 @@ pub(crate) fn release_admission(cx: &mut Context<'_>) {
 #[cold]
 pub(crate) fn end_wait(cx: &mut Context<'_>) {
     if cx.session.ticket.take().is_some() && !cx.worker.is_replaying() {
-        let waited_us =
-            cx.engine.host.ticks_ns().saturating_sub(cx.session.waiting_since_ns) / 1000;
+        let waited_us = (cx.engine.host.ticks_ns() - cx.session.waiting_since_ns) / 1000;
         cx.session.waited_us = waited_us;
         let mut stats = cx.engine.stats(cx.worker.index);
         stats.held_up_commands += 1;

@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::SteadyTime;
 use ochre_base::compat::Compat;
 use ochre_base::recipient::Recipient;
 use ochre_base::token;
@@ -118,8 +118,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
 }
 
 /// Adds the fraction of a millisecond that the clock has dropped, so that no timeout comes early.
-fn round_up(deadline: Millis) -> Millis {
-    deadline.saturating_add(1)
+fn round_up(deadline: SteadyTime) -> SteadyTime {
+    deadline + 1
 }
 
 /// Blocks the client until `wait` is met, or until `deadline` in steady milliseconds.
@@ -127,7 +127,7 @@ pub(crate) fn await_acks(
     cx: &mut Context<'_>,
     row: &Row,
     wait: AckWait,
-    deadline: Option<Millis>,
+    deadline: Option<SteadyTime>,
     next_step: Option<Box<dyn NextStep>>,
 ) {
     let waiter = waiter(cx);
@@ -288,7 +288,7 @@ fn serve_one(
     }
 
     commit::log(engine, data.work, data.db);
-    let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);
+    let time_ns = engine.host.ticks_ns() - began_ns;
     Message::Served {
         client: waiter.recipient.id(),
         reply,

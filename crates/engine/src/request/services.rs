@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_base::memory::Working;
 use ochre_base::token::Budget;
 use ochre_command::Key;
@@ -182,7 +183,7 @@ pub fn start_threads(engine: &'static Engine) {
 
 fn work(engine: &'static Engine) {
     let services = &engine.services;
-    let mut woken_ns = 0;
+    let mut woken_ns = Ticks::ZERO;
     let mut was_busy = false;
     let mut worker = Worker::new(engine, 0, LazyFree::inline(), 0);
     while !engine.is_stopping() {
@@ -198,7 +199,7 @@ fn work(engine: &'static Engine) {
         let is_behind = services.all().iter().any(|service| service.is_behind());
         let was_behind = services.is_behind.swap(is_behind, SeqCst);
         let now_ns = engine.host.ticks_ns();
-        let is_due = now_ns.saturating_sub(woken_ns) >= IDLE.as_nanos() as u64;
+        let is_due = (now_ns - woken_ns) >= IDLE.as_nanos() as u64;
         // A woken client that still must wait wakes this thread. So an idle thread keeps its interval.
         let has_caught_up = was_busy && work != Some(Work::Done) || was_behind && !is_behind;
         was_busy = work == Some(Work::Done);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::Ticks;
 use ochre_base::token::{Stop, Watch, Watched};
 use ochre_command::spec::Extent;
 use ochre_command::{ReplyError, Result};
@@ -64,7 +65,7 @@ struct ClientWatch {
 }
 
 impl Watch for ClientWatch {
-    fn now_ns(&self) -> u64 {
+    fn now_ns(&self) -> Ticks {
         self.engine.host.ticks_ns()
     }
 

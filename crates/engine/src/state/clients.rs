@@ -6,6 +6,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
@@ -175,7 +176,7 @@ pub struct Delay {
     /// The reason that the last attempt has found.
     pub reason: &'static Reason,
     /// The time of the first attempt, in steady milliseconds.
-    pub since_ms: i64,
+    pub since_ms: SteadyTime,
 }
 
 /// The client is blocked.

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::MonoTime;
 use ochre_cluster::view::Health;
 use ochre_cluster::{Handle, Order, SlotSet};
 use ochre_command::parts::{Node, Topology};
@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Whether writes here are safe from a failover: false for a primary that may have been
     /// replaced. `now_ms` is monotonic.
-    pub(crate) fn is_trusted(&self, now_ms: Millis) -> bool {
+    pub(crate) fn is_trusted(&self, now_ms: MonoTime) -> bool {
         self.handle().is_none_or(|handle| handle.has_lease(now_ms) && handle.view().is_ok)
     }
 

@@ -1,7 +1,8 @@
 //! The state of the thread `compressor`, which trains dictionaries and estimates their savings.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use ochre_base::clock::{AtomicTicks, SteadyTime, Ticks};
 use ochre_base::pacer::Pacer;
 use ochre_keyspace::compression::Compression;
 use ochre_os::sync::Mutex;
@@ -14,7 +15,7 @@ pub(crate) struct Compressor {
     /// The rest between two runs of the thread.
     pub(crate) pacer: Mutex<Pacer>,
     /// The monotonic time until which writers wait for the first round, in nanoseconds; 0 if none runs.
-    pub(crate) awaited_until_ns: AtomicU64,
+    pub(crate) awaited_until_ns: AtomicTicks,
     /// The last such round has found no dictionary in a well-filled server, so writers wait for no other.
     pub(crate) was_in_vain: AtomicBool,
     pub(crate) estimate: Mutex<Option<Estimate>>,
@@ -22,7 +23,7 @@ pub(crate) struct Compressor {
 
 impl Compressor {
     /// Whether writers wait for a first round, which runs or is about to. `now_ns` is monotonic time.
-    pub(crate) fn will_free_memory(&self, compression: &Compression, now_ns: u64) -> bool {
+    pub(crate) fn will_free_memory(&self, compression: &Compression, now_ns: Ticks) -> bool {
         if !compression.is_on() || self.was_in_vain.load(SeqCst) {
             return false;
         }
@@ -40,5 +41,5 @@ pub(crate) struct Estimate {
     pub(crate) bytes: Option<usize>,
     /// The number of keys, and the steady time in milliseconds, at which it was asked for.
     pub(crate) keys: usize,
-    pub(crate) at_ms: i64,
+    pub(crate) at_ms: SteadyTime,
 }

@@ -6,6 +6,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use ochre_base::clock::UnixTime;
 use ochre_config::snapshot::EvictionPolicy;
 use ochre_config::special::CLASS_NORMAL;
 use ochre_config::{Compat, Settings};
@@ -135,8 +136,8 @@ impl RuntimeConfig {
 
     /// The access clock of the eviction policy at this Unix time.
     #[inline]
-    pub fn access_clock(&self, shards: &Shards, unix_ms: i64) -> AccessClock {
-        AccessClock { seconds: (unix_ms / 1000) as u32, tick: shards.model.tick(), ..self.clock }
+    pub fn access_clock(&self, shards: &Shards, unix_ms: UnixTime) -> AccessClock {
+        AccessClock { seconds: (unix_ms.seconds()) as u32, tick: shards.model.tick(), ..self.clock }
     }
 
     /// Passes the settings that concern memory to the keyspace.

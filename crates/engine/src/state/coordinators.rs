@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use ochre_acl::User;
+use ochre_base::clock::{AtomicTicks, Ticks};
 use ochre_cluster::NodeId;
 use ochre_keyspace::shard::DbIndex;
 use ochre_os::sync::{Condvar, Mutex};
@@ -42,7 +42,7 @@ pub(crate) struct Job {
     /// The request of the node that has forwarded the command.
     pub(crate) forwarded: Option<Vec<u8>>,
     /// The monotonic time of its arrival.
-    pub(crate) queued_at_ns: u64,
+    pub(crate) queued_at_ns: Ticks,
 }
 
 /// Some threads with their queue.
@@ -63,9 +63,9 @@ pub(crate) struct Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     /// The connections that no command uses, each with the monotonic time of its last use.
-    pub(crate) idle: Vec<(Box<dyn NodeLink>, u64)>,
+    pub(crate) idle: Vec<(Box<dyn NodeLink>, Ticks)>,
     /// The monotonic time at which the node was found silent, if it has not answered since.
-    pub(crate) silent_at_ns: Option<u64>,
+    pub(crate) silent_at_ns: Option<Ticks>,
     /// The node's address, if it has refused the last login.
     pub(crate) refusing: Option<String>,
 }
@@ -80,7 +80,7 @@ pub(crate) struct Coordinators {
     pub(crate) postponed: Mutex<Vec<Job>>,
     pub(crate) contacts: Mutex<BTreeMap<NodeId, Contact>>,
     /// The monotonic time of the next periodic commands; the maximum while they run.
-    pub(crate) periodic_due_ns: AtomicU64,
+    pub(crate) periodic_due_ns: AtomicTicks,
 }
 
 impl Coordinators {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::AtomicI64;
 
+use ochre_base::clock::SteadyTime;
 use ochre_observe::deletions::Deletions;
 use ochre_observe::events::Events;
 use ochre_observe::recorder::{COUNTERS, Recorder};
@@ -30,14 +31,14 @@ pub struct Diagnostics {
     pub(crate) last: Mutex<Option<(Totals, ObservedState)>>,
     /// The last disconnection of a client at a limit: the time in steady milliseconds, and the
     /// limit's name in [`CLIENT_LIMITS`].
-    pub(crate) last_cut_off: Mutex<Option<(i64, &'static str)>>,
+    pub(crate) last_cut_off: Mutex<Option<(SteadyTime, &'static str)>>,
     /// The starts of the latest full synchronizations of replicas, in steady milliseconds.
-    full_syncs: Mutex<VecDeque<i64>>,
+    full_syncs: Mutex<VecDeque<SteadyTime>>,
 }
 
 impl Diagnostics {
     /// Records that a replica has begun a full synchronization.
-    pub(crate) fn note_full_sync(&self, now_ms: i64) {
+    pub(crate) fn note_full_sync(&self, now_ms: SteadyTime) {
         const KEPT: usize = 1000;
         let mut starts = self.full_syncs.lock();
         if starts.len() == KEPT {
@@ -47,7 +48,7 @@ impl Diagnostics {
     }
 
     /// The number of full synchronizations that have begun after a time in steady milliseconds.
-    pub(crate) fn full_syncs_since(&self, since_ms: i64) -> usize {
+    pub(crate) fn full_syncs_since(&self, since_ms: SteadyTime) -> usize {
         self.full_syncs.lock().iter().filter(|start_ms| **start_ms > since_ms).count()
     }
 }
@@ -55,7 +56,7 @@ impl Diagnostics {
 /// The server's counters at one time.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
-    pub(crate) steady_ms: i64,
+    pub(crate) steady_ms: SteadyTime,
     pub(crate) counts: [u64; COUNTERS.len()],
     pub(crate) buckets: [u64; BUCKETS],
     /// The clients that were disconnected at each of the [`CLIENT_LIMITS`].

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ochre_base::clock::SteadyTime;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::state::primary_link::Primary;
@@ -14,7 +15,7 @@ pub(crate) struct FailoverRequest {
     /// The target takes over at the timeout even if it lags.
     pub(crate) force: bool,
     /// The deadline, in steady milliseconds.
-    pub(crate) deadline_ms: Option<i64>,
+    pub(crate) deadline_ms: Option<SteadyTime>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,9 @@
 //!
 //! Lock: after the shards and the AOF, before the log.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use ochre_base::clock::{AtomicTime, SteadyTime};
 use ochre_os::sync::Mutex;
 use ochre_replication::lineage::{Lineage, Point};
 
@@ -17,7 +18,7 @@ pub struct History {
     pub(crate) epoch: AtomicU64,
     /// The steady millisecond until which this primary waits for a replica to take over. It is 0 if
     /// it has never waited.
-    pub(crate) yields_until_ms: AtomicI64,
+    pub(crate) yields_until_ms: AtomicTime<SteadyTime>,
     /// The bytes that this process has logged to delete expired data that no client has touched.
     pub(crate) expiry_bytes: AtomicU64,
     /// The newest copy of data that a full synchronization has replaced.
@@ -43,14 +44,14 @@ pub(crate) struct Start {
     /// The replication offset of the loaded data.
     pub(crate) offset: u64,
     /// The end of the load, in steady milliseconds.
-    pub(crate) at_ms: i64,
+    pub(crate) at_ms: SteadyTime,
     /// The highest replication offset of the loaded data, or of any replica that was found not to
     /// be ahead.
     pub(crate) cleared_offset: u64,
     /// The [`Lineage::volume`] at which the primary began to wait for a failover, if it has.
     pub(crate) yielded_volume: Option<u64>,
     /// The steady millisecond at which a replica last came with writes that the loaded data lacks.
-    pub(crate) found_lacking_ms: Option<i64>,
+    pub(crate) found_lacking_ms: Option<SteadyTime>,
 }
 
 /// A file with the data that a full synchronization has replaced.
@@ -70,7 +71,7 @@ impl History {
         Self {
             descent: Mutex::new(descent),
             epoch: AtomicU64::new(0),
-            yields_until_ms: AtomicI64::new(0),
+            yields_until_ms: AtomicTime::default(),
             expiry_bytes: AtomicU64::new(0),
             set_aside: Mutex::default(),
         }

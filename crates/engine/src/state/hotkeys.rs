@@ -1,7 +1,8 @@
 //! The counters of HOTKEYS: one sketch per event loop and metric.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ochre_base::clock::{AtomicTime, UnixTime};
 use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::state::top_keys::Top;
@@ -23,7 +24,7 @@ pub(crate) struct Wanted {
 /// A sample of the process's CPU and network counters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
-    pub(crate) at_ms: i64,
+    pub(crate) at_ms: UnixTime,
     /// CPU time in the kernel and in user mode, in seconds.
     pub(crate) cpu: (f64, f64),
     /// Bytes read and written.
@@ -54,7 +55,7 @@ pub struct HotKeys {
     /// The sampling ratio: one in this many commands is recorded.
     pub(crate) ratio: AtomicU64,
     /// Automatic end of tracking, in Unix milliseconds.
-    pub(crate) until_ms: AtomicI64,
+    pub(crate) until_ms: AtomicTime<UnixTime>,
     pub(crate) tracking: Mutex<Option<Tracking>>,
     pub(crate) parts: Vec<Mutex<Part>>,
 }
@@ -65,7 +66,7 @@ impl HotKeys {
         Self {
             active: AtomicBool::new(false),
             ratio: AtomicU64::new(1),
-            until_ms: AtomicI64::new(i64::MAX),
+            until_ms: AtomicTime::new(UnixTime::MAX),
             tracking: Mutex::default(),
             parts: (0..loops).map(|_| Mutex::default()).collect(),
         }

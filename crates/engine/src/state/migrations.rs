@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::slot_set::SlotSet;
 use ochre_os::sync::{Mutex, MutexGuard};
 
@@ -29,7 +30,7 @@ pub(crate) struct PausedKey {
     /// Number of migrations that pause writes to the key.
     pub(crate) count: usize,
     /// End of the key's write pause, in steady milliseconds.
-    pub(crate) until_ms: i64,
+    pub(crate) until_ms: SteadyTime,
 }
 
 /// The write pauses of all migrations in progress.
@@ -62,7 +63,7 @@ impl Migrations {
     }
 
     /// Pauses writes to these keys. Returns `None` if too many migrations are in progress.
-    pub(crate) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: i64) -> Option<KeyPause> {
+    pub(crate) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: SteadyTime) -> Option<KeyPause> {
         if self.under_way.fetch_add(1, Ordering::AcqRel) >= AT_ONCE {
             self.under_way.fetch_sub(1, Ordering::AcqRel);
             return None;

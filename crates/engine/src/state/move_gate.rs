@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, SteadyTime};
 use ochre_os::sync::Mutex;
 
 /// The longest time for which a freeze delays a move.
@@ -24,8 +24,8 @@ pub struct MoveGate(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The steady time at which each client's freeze lapses.
-    freezes: BTreeMap<u64, Millis>,
-    move_waits_until: Millis,
+    freezes: BTreeMap<u64, SteadyTime>,
+    move_waits_until: SteadyTime,
     running: usize,
     begun: u64,
 }
@@ -42,7 +42,7 @@ impl Drop for Moving<'_> {
 
 impl MoveGate {
     /// Begins a move, unless a query has frozen moves.
-    pub fn try_move(&self, now_ms: Millis) -> Option<Moving<'_>> {
+    pub fn try_move(&self, now_ms: SteadyTime) -> Option<Moving<'_>> {
         let mut state = self.0.lock();
         state.freezes.retain(|_, until| now_ms < *until);
         if !state.freezes.is_empty() {
@@ -50,14 +50,14 @@ impl MoveGate {
             return None;
         }
 
-        state.move_waits_until = 0;
+        state.move_waits_until = SteadyTime::ZERO;
         state.running += 1;
         state.begun += 1;
         Some(Moving(self))
     }
 
     /// Begins or renews a client's freeze. Returns whether it has one, and no move runs.
-    pub(crate) fn try_freeze(&self, client: u64, now_ms: Millis) -> bool {
+    pub(crate) fn try_freeze(&self, client: u64, now_ms: SteadyTime) -> bool {
         let mut state = self.0.lock();
         if now_ms >= state.move_waits_until {
             state.freezes.insert(client, now_ms + FREEZE_MS);
@@ -80,12 +80,18 @@ impl MoveGate {
 #[test]
 fn freezes_and_moves_take_turns() {
     let gate = MoveGate::default();
-    assert!(gate.try_freeze(1, 0) && gate.try_move(0).is_none());
-    assert!(gate.try_freeze(1, 1) && !gate.try_freeze(2, 1));
+    assert!(gate.try_freeze(1, SteadyTime::ZERO) && gate.try_move(SteadyTime::ZERO).is_none());
+    assert!(
+        gate.try_freeze(1, SteadyTime::from_millis(1))
+            && !gate.try_freeze(2, SteadyTime::from_millis(1))
+    );
 
-    let moving = gate.try_move(FREEZE_MS).expect("the freeze has lapsed");
-    assert!(!gate.try_freeze(2, FREEZE_MS) && gate.try_move(FREEZE_MS).is_none());
+    let moving = gate.try_move(SteadyTime::from_millis(FREEZE_MS)).expect("the freeze has lapsed");
+    assert!(
+        !gate.try_freeze(2, SteadyTime::from_millis(FREEZE_MS))
+            && gate.try_move(SteadyTime::from_millis(FREEZE_MS)).is_none()
+    );
     drop(moving);
-    assert!(gate.try_freeze(2, FREEZE_MS));
-    assert!(gate.release(2) && gate.try_move(FREEZE_MS).is_some());
+    assert!(gate.try_freeze(2, SteadyTime::from_millis(FREEZE_MS)));
+    assert!(gate.release(2) && gate.try_move(SteadyTime::from_millis(FREEZE_MS)).is_some());
 }

@@ -3,7 +3,9 @@
 //! Each reason has its own bit in one atomic word. So CLIENT UNPAUSE cannot end a failover's pause,
 //! and the gate needs one load to see that nothing is paused.
 
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use ochre_base::clock::{AtomicTime, SteadyTime};
 
 use super::wait::{self, Reason};
 
@@ -33,15 +35,15 @@ pub(crate) enum PauseCause {
 #[derive(Debug, Default)]
 pub struct Pauses {
     bits: AtomicU32,
-    until_ms: AtomicI64,
+    until_ms: AtomicTime<SteadyTime>,
     /// End of a cluster failover's write pause, in steady milliseconds.
-    pub(crate) cluster_failover_ends_ms: AtomicI64,
+    pub(crate) cluster_failover_ends_ms: AtomicTime<SteadyTime>,
 }
 
 impl Pauses {
     /// The commands that wait at `now_ms`, in steady milliseconds.
     #[inline]
-    pub fn at(&self, now_ms: i64) -> Pause {
+    pub fn at(&self, now_ms: SteadyTime) -> Pause {
         let mut bits = self.bits.load(Ordering::Acquire);
         if bits != 0 && self.until_ms() <= now_ms {
             bits &= !BY_CLIENT;
@@ -60,13 +62,13 @@ impl Pauses {
 
     /// The pause's reason as INFO shows it, and its end in steady milliseconds; 0 without a
     /// deadline.
-    pub(crate) fn reason(&self) -> (&'static str, i64) {
+    pub(crate) fn reason(&self) -> (&'static str, SteadyTime) {
         let is_paused_by =
             |cause: PauseCause| self.bits.load(Ordering::Acquire) & cause as u32 != 0;
         if is_paused_by(PauseCause::Shutdown) {
-            ("shutdown_in_progress", 0)
+            ("shutdown_in_progress", SteadyTime::ZERO)
         } else if is_paused_by(PauseCause::Failover) {
-            ("failover_in_progress", 0)
+            ("failover_in_progress", SteadyTime::ZERO)
         } else if is_paused_by(PauseCause::ClusterFailover) {
             ("failover_in_progress", self.cluster_failover_ends_ms.load(Ordering::Relaxed))
         } else {
@@ -76,7 +78,7 @@ impl Pauses {
 
     /// The reason for which a paused command waits at `now_ms`. CLIENT PAUSE comes first, because it
     /// alone ends without a wake-up.
-    pub(crate) fn wait_reason(&self, now_ms: i64) -> &'static Reason {
+    pub(crate) fn wait_reason(&self, now_ms: SteadyTime) -> &'static Reason {
         let bits = self.bits.load(Ordering::Acquire);
         if bits & BY_CLIENT != 0 && now_ms < self.until_ms() {
             &wait::CLIENT_PAUSE
@@ -89,11 +91,11 @@ impl Pauses {
 
     /// End of CLIENT PAUSE, in steady milliseconds.
     #[inline]
-    pub fn until_ms(&self) -> i64 {
+    pub fn until_ms(&self) -> SteadyTime {
         self.until_ms.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set(&self, pause: Pause, until_ms: i64) {
+    pub(crate) fn set(&self, pause: Pause, until_ms: SteadyTime) {
         self.until_ms.store(until_ms, Ordering::Relaxed);
         self.bits
             .update(Ordering::AcqRel, Ordering::Acquire, |bits| bits & !BY_CLIENT | pause as u32);
@@ -116,12 +118,15 @@ mod tests {
     fn ending_one_pause_leaves_other_write_pauses_in_force() {
         let pauses = Pauses::default();
         pauses.pause_writes(PauseCause::Failover, true);
-        pauses.set(Pause::All, 10);
-        assert_eq!((pauses.at(9), pauses.at(10)), (Pause::All, Pause::Write));
-        pauses.set(Pause::Off, 0);
+        pauses.set(Pause::All, SteadyTime::from_millis(10));
+        assert_eq!(
+            (pauses.at(SteadyTime::from_millis(9)), pauses.at(SteadyTime::from_millis(10))),
+            (Pause::All, Pause::Write)
+        );
+        pauses.set(Pause::Off, SteadyTime::ZERO);
         pauses.pause_writes(PauseCause::Shutdown, false);
-        assert_eq!(pauses.at(9), Pause::Write);
+        assert_eq!(pauses.at(SteadyTime::from_millis(9)), Pause::Write);
         pauses.pause_writes(PauseCause::Failover, false);
-        assert_eq!(pauses.at(9), Pause::Off);
+        assert_eq!(pauses.at(SteadyTime::from_millis(9)), Pause::Off);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ochre_base::clock::SteadyTime;
 use ochre_keyspace::shard::DbIndex;
 use ochre_observe::prefixes::Group;
 use ochre_os::sync::Mutex;
@@ -24,7 +25,7 @@ pub struct Usage {
     /// Number of keys that were visited.
     pub visited: u64,
     /// End of the scan, in steady milliseconds; `None` while the groups are estimates.
-    pub ended_ms: Option<i64>,
+    pub ended_ms: Option<SteadyTime>,
     /// The largest groups, in descending order.
     pub groups: Vec<Group>,
     /// The largest keys that were visited, in descending order. Each pattern is a key's name.

@@ -16,6 +16,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
 /// The address of the primary to replicate from.
@@ -68,7 +69,7 @@ pub enum Freshness {
     /// The data was dropped, or belongs to another shard. Its replication offset means nothing.
     Unrelated,
     /// The data was current at this time, in steady milliseconds.
-    At(i64),
+    At(SteadyTime),
 }
 
 /// The way in which a node moves to another cluster shard. Its data is unrelated to that of its new
@@ -90,9 +91,9 @@ pub struct LinkView {
     /// The link's state.
     pub state: LinkState,
     /// Time of the last data from the primary, in steady milliseconds.
-    pub last_io_ms: i64,
+    pub last_io_ms: SteadyTime,
     /// Time at which the link went down, in steady milliseconds.
-    pub down_since_ms: i64,
+    pub down_since_ms: SteadyTime,
     /// Offset up to which the stream was received.
     pub received: u64,
     /// The snapshot in progress.

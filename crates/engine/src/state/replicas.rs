@@ -15,8 +15,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
+use ochre_base::clock::{AtomicTime, SteadyTime};
 use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::Mutex;
@@ -47,7 +48,7 @@ pub struct Replica {
     /// The offset that the replica has acknowledged as synced to disk.
     pub synced: AtomicU64,
     /// Time of the last acknowledgement, in steady milliseconds.
-    pub acknowledged_ms: AtomicI64,
+    pub acknowledged_ms: AtomicTime<SteadyTime>,
     /// The replica used PSYNC, so it sends acknowledgements.
     pub acknowledges: bool,
     /// The replica resumed the stream, or has acknowledged since its snapshot.
@@ -107,7 +108,7 @@ impl Replica {
     }
 
     /// Whether the replica is online and has acknowledged since `since`, in steady milliseconds.
-    pub fn is_good(&self, since: i64) -> bool {
+    pub fn is_good(&self, since: SteadyTime) -> bool {
         let online = self.online.load(Ordering::Relaxed);
         online && self.acknowledged_ms.load(Ordering::Relaxed) >= since
     }
@@ -148,7 +149,7 @@ pub struct Replicas {
     /// The replication offset after the most recent REPLCONF GETACK.
     pub(crate) asked_at: AtomicU64,
     /// Time since which there has been no replica, in steady milliseconds.
-    alone_since_ms: AtomicI64,
+    alone_since_ms: AtomicTime<SteadyTime>,
     /// A replica that accepts CLUSTER SETSLOT from its primary has connected. Redis does not accept it.
     pub(crate) accept_setslot: AtomicBool,
     /// Number of full synchronizations.
@@ -178,7 +179,7 @@ impl Default for Replicas {
             waiting: Mutex::default(),
             waiting_count: AtomicUsize::new(0),
             asked_at: AtomicU64::new(u64::MAX),
-            alone_since_ms: AtomicI64::new(0),
+            alone_since_ms: AtomicTime::default(),
             accept_setslot: AtomicBool::new(false),
             full: AtomicU64::new(0),
             partial: AtomicU64::new(0),
@@ -229,8 +230,8 @@ impl Replicas {
     }
 
     /// Milliseconds without any replica. Must be called about once a second.
-    pub fn alone_for(&self, now_ms: i64) -> i64 {
-        if self.count() > 0 || self.alone_since_ms.load(Ordering::Relaxed) == 0 {
+    pub fn alone_for(&self, now_ms: SteadyTime) -> i64 {
+        if self.count() > 0 || self.alone_since_ms.load(Ordering::Relaxed) == SteadyTime::ZERO {
             self.alone_since_ms.store(now_ms, Ordering::Relaxed);
         }
         now_ms - self.alone_since_ms.load(Ordering::Relaxed)

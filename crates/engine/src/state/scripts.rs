@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ochre_base::clock::Ticks;
 use ochre_base::padded::CachePadded;
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
@@ -44,7 +45,7 @@ pub(crate) struct Slow {
     /// The arguments of the command that started the script.
     pub(crate) command: Vec<Vec<u8>>,
     /// Start time, in monotonic nanoseconds.
-    pub(crate) since_ns: u64,
+    pub(crate) since_ns: Ticks,
     /// The handle on which a command waits if it must run after this script.
     pub(crate) obstacle: Obstacle,
     /// The script is in the list of slow scripts.

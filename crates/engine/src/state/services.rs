@@ -11,9 +11,10 @@
 //! No waker is lost. A query tests the number of queries under the state's mutex. For the other
 //! conditions, the background threads wake all clients at short intervals, and once more when they end.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 
+use ochre_base::clock::{AtomicTime, SteadyTime};
 use ochre_command::module::Service;
 use ochre_keyspace::lock::Shards;
 use ochre_os::sync::{Condvar, Mutex};
@@ -31,7 +32,7 @@ pub struct Services {
     /// [`Services::repeat_definitions`] was called, and the definitions are not logged yet.
     pub(crate) has_unlogged_definitions: AtomicBool,
     /// No definition expires before this time of the steady clock, in milliseconds.
-    pub(crate) expiry_resumes_ms: AtomicI64,
+    pub(crate) expiry_resumes_ms: AtomicTime<SteadyTime>,
     /// A background thread could not evict keys for the data that it builds.
     pub(crate) has_eviction_failed: AtomicBool,
     /// Number of background threads.
@@ -70,7 +71,7 @@ impl Services {
             state: Mutex::default(),
             is_behind: AtomicBool::new(false),
             has_unlogged_definitions: AtomicBool::new(false),
-            expiry_resumes_ms: AtomicI64::new(0),
+            expiry_resumes_ms: AtomicTime::default(),
             has_eviction_failed: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
             news: Condvar::default(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::clock::SteadyTime;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
 
@@ -36,7 +37,7 @@ pub struct Order {
 pub(crate) struct Stage {
     pub(crate) order: Order,
     /// End of the wait for replicas, in steady milliseconds.
-    pub(crate) deadline_ms: i64,
+    pub(crate) deadline_ms: SteadyTime,
     /// The version of the barrier after which no write runs.
     pub(crate) barrier: u64,
     /// The final save has begun, so the shutdown can no longer be aborted.
@@ -78,7 +79,7 @@ impl Shutdown {
     }
 
     /// Remaining wait for replicas in milliseconds; `None` without a shutdown.
-    pub(crate) fn left_ms(&self, now_ms: i64) -> Option<i64> {
+    pub(crate) fn left_ms(&self, now_ms: SteadyTime) -> Option<i64> {
         self.lock().as_ref().map(|stage| (stage.deadline_ms - now_ms).max(0))
     }
 

@@ -5,9 +5,10 @@
 //!
 //! Invariant: a cancellation hits the snapshot that was running then, and never a later one.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ochre_base::clock::{AtomicTime, SteadyTime};
 use ochre_base::compat::Predecessor;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
@@ -101,7 +102,7 @@ pub struct SnapshotStatus {
     /// Promotions that have left the AOF without some writes. A rewrite that begins later closes the gap.
     pub aof_gaps: AtomicU64,
     /// Time of a replica's last warning about disk errors, in steady milliseconds.
-    warned_ms: AtomicI64,
+    warned_ms: AtomicTime<SteadyTime>,
 }
 
 /// The status of saves, AOF rewrites and backups. Returned by [`SnapshotStatus::state`].
@@ -274,7 +275,7 @@ impl SnapshotStatus {
     }
 
     /// Whether a replica should repeat its warning about disk errors: every ten seconds.
-    pub(crate) fn is_warning_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_warning_due(&self, now_ms: SteadyTime) -> bool {
         const EVERY_MS: i64 = 10_000;
         let is_time = now_ms - self.warned_ms.load(Ordering::Relaxed) >= EVERY_MS;
         if is_time {

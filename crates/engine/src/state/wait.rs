@@ -8,7 +8,7 @@
 //! To add a reason, add a constant here, and return `Stop::Wait(&YOUR_REASON)` from a rule of the gate.
 //! CLIENT LIST and the doctor then show its name, which `docs/monitoring.md` explains.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, SteadyTime};
 
 use self::Deadline::{After, EndOfClientPause, Never};
 use self::Wakeup::{Broadcast, OwnOutput, Replication, Timer, Waker};
@@ -100,7 +100,7 @@ impl Reason {
     }
 
     /// The steady time at which a command that was postponed at `now_ms` is tried again.
-    pub fn retry_at(&self, pauses: &Pauses, now_ms: Millis) -> Option<Millis> {
+    pub fn retry_at(&self, pauses: &Pauses, now_ms: SteadyTime) -> Option<SteadyTime> {
         match self.deadline {
             After(delay) => Some(now_ms + delay),
             EndOfClientPause => Some(pauses.until_ms()),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ochre_acl::User;
-use ochre_base::clock::{BootTime, Now};
+use ochre_base::clock::{BootTime, Now, SteadyTime, Ticks, UnixTime};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -75,26 +75,26 @@ impl Host for NoProcess {
 }
 
 impl Clock for NoProcess {
-    fn ticks_ns(&self) -> u64 {
-        0
+    fn ticks_ns(&self) -> Ticks {
+        Ticks::ZERO
     }
 
     fn now(&self) -> Now {
         let unix_us = self.unix_us.load(Ordering::Relaxed);
         Now {
-            unix_ms: (unix_us / 1000) as i64,
-            steady_ms: (unix_us / 1000) as i64,
+            unix_ms: UnixTime::from_millis((unix_us / 1000) as i64),
+            steady_ms: SteadyTime::from_millis((unix_us / 1000) as i64),
             unix_us,
-            mono_us: unix_us,
+            ticks: Ticks::from_nanos(unix_us * 1000),
         }
     }
 
     fn boot_time(&self) -> BootTime {
-        BootTime::from_millis(self.now().steady_ms)
+        BootTime::from_millis(self.now().steady_ms.as_millis())
     }
 
-    fn sleep(&self, seconds: f64) {
-        thread::sleep(Duration::from_secs_f64(seconds));
+    fn sleep(&self, time: Duration) {
+        thread::sleep(time);
     }
 }
 

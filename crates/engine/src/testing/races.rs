@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Barrier};
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::recipient::Recipient;
 
 use super::Bench;
@@ -154,7 +155,7 @@ fn loading_replica() -> Replica {
         in_bulk: false.into(),
         acknowledged: u64::MAX.into(),
         synced: 0.into(),
-        acknowledged_ms: 0.into(),
+        acknowledged_ms: Default::default(),
         acknowledges: true,
         has_loaded: false.into(),
         has_aof: false.into(),
@@ -170,10 +171,13 @@ fn a_pause_is_seen_with_its_deadline() {
     for _ in 0..ROUNDS {
         let pauses = Pauses::default();
         let observe = || {
-            spin_until(|| pauses.at(-1) == Pause::All);
+            spin_until(|| pauses.at(SteadyTime::from_millis(-1)) == Pause::All);
             pauses.until_ms()
         };
-        assert_eq!(race(|| pauses.set(Pause::All, 10), observe), 10);
+        assert_eq!(
+            race(|| pauses.set(Pause::All, SteadyTime::from_millis(10)), observe),
+            SteadyTime::from_millis(10)
+        );
     }
 }
 

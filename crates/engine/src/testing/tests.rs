@@ -1,5 +1,7 @@
 //! A race in the engine that needs no event loop.
 
+use ochre_base::clock::SteadyTime;
+
 use super::Bench;
 use crate::actions::failover;
 use crate::state::failover::FailoverRequest;
@@ -10,7 +12,7 @@ use crate::state::primary_link::Primary;
 fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
     let engine = Bench::new(2).engine;
     let target = Some(Primary { host: "replica".into(), port: 6379 });
-    let forced = FailoverRequest { target, force: true, deadline_ms: Some(0) };
+    let forced = FailoverRequest { target, force: true, deadline_ms: Some(SteadyTime::ZERO) };
     std::thread::scope(|scope| {
         let client = scope.spawn(|| {
             for round in 0..5000 {
@@ -26,7 +28,7 @@ fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
             }
         });
         while !client.is_finished() {
-            failover::tick(engine, 1);
+            failover::tick(engine, SteadyTime::from_millis(1));
         }
     });
 }

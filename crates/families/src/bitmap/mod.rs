@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use ochre_base::buffer::resize_zeroed;
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::memory;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
@@ -126,7 +126,7 @@ pub(crate) fn put_raw(
     key: Key<'_>,
     entry_ref: Option<EntryRef>,
     text: Vec<u8>,
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
 ) {
     if text.len() <= INLINE_STRING_MAX {
         data.put(key, entry_ref, NewValue::Raw(&text), expiry);

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::compat::Readers;
 use ochre_base::token;
 use ochre_command::Ctx;
@@ -144,11 +144,11 @@ fn oldest(env: &Env<'_>) -> Dialect {
 pub fn rebuild(
     name: &[u8],
     value: ValueRef<'_>,
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
     env: &Env<'_>,
 ) -> Vec<Vec<Vec<u8>>> {
     let payload = dump_without_field_expiry(value, &oldest(env).compress(env.compress));
-    let until = expiry.unwrap_or(0).to_string().into_bytes();
+    let until = expiry.map_or(0, UnixTime::as_millis).to_string().into_bytes();
     let replace = b"REPLACE".to_vec();
     let absolute = b"ABSTTL".to_vec();
     let mut commands =
@@ -283,8 +283,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
 
     let expiry = match (ttl, given.absolute) {
         (0, _) => None,
-        (at, true) => Some(at),
-        (ttl, false) => Some(now_ms.saturating_add(ttl)),
+        (at, true) => Some(UnixTime::from_millis(at)),
+        (ttl, false) => Some(now_ms + ttl),
     };
     ctx.data.delete(key);
     if expiry.is_some_and(|at| at <= ctx.expiry_now()) {
@@ -364,7 +364,7 @@ fn is_portable(payload: &[u8], value: &LoadedValue, env: &Env<'_>) -> bool {
 }
 
 /// Logs the restored value, with the command's IDLETIME or FREQ.
-fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<Millis>, given: Options) {
+fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<UnixTime>, given: Options) {
     let value = match value {
         LoadedValue::Text(text) => ValueRef::Text(text),
         LoadedValue::Int(n) => ValueRef::Int(*n),

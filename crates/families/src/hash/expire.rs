@@ -13,7 +13,7 @@
 //! expire, HDEL for those whose time had passed already. Times beyond [`EXPIRE_AT_MS_MAX`] (the
 //! year 10889) are refused.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args;
 use ochre_command::data::{Class, Data};
@@ -25,8 +25,8 @@ use smallvec::SmallVec;
 
 use super::mistakes::{Form, with_compat_error};
 use super::{
-    Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, notify_fields, now_ms, read_hash,
-    removed_by_past_time,
+    Names, READ_FAST, READS, UPDATES, WRITE_FAST, as_field_time, hash_mut, notify_fields, now_ms,
+    read_hash, removed_by_past_time,
 };
 
 const PER_FIELD: &str = "O(N) for N fields";
@@ -200,16 +200,16 @@ impl TimeForm {
 
     /// Parses a time argument into Unix milliseconds. `name` is the command name for error
     /// messages.
-    pub(super) fn parse(self, arg: &[u8], now_ms: Millis, name: &str) -> Result<Millis> {
+    pub(super) fn parse(self, arg: &[u8], now_ms: UnixTime, name: &str) -> Result<UnixTime> {
         let bad = || outcome::bad_expiry(name);
         let time = args::int(arg)?;
         if time < 0 {
             return Err(bad());
         }
-        let base = if self.relative { now_ms } else { 0 };
+        let base = if self.relative { now_ms } else { UnixTime::ZERO };
         time.checked_mul(self.unit_ms)
-            .and_then(|ms| ms.checked_add(base))
-            .filter(|&at| at <= EXPIRE_AT_MS_MAX as Millis)
+            .and_then(|ms| base.checked_add(ms))
+            .filter(|&at| at.as_millis() <= EXPIRE_AT_MS_MAX as i64)
             .ok_or_else(bad)
     }
 }
@@ -302,14 +302,14 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
                 reply.integer(-2);
                 continue;
             };
-            if !condition.allows(old.expire_at_ms, at.unsigned_abs()) {
+            if !condition.allows(old.expire_at_ms, as_field_time(at)) {
                 reply.integer(0);
                 continue;
             }
             if is_past {
                 hash.take(field);
             } else {
-                hash.set_expiry(field, at.unsigned_abs());
+                hash.set_expiry(field, as_field_time(at));
             }
             reply.integer(if is_past { 2 } else { 1 });
             touched.push(field);
@@ -342,10 +342,10 @@ fn write_all(ctx: &mut Ctx<'_>, fields: usize, number: i64) {
 }
 
 /// Logs an HPEXPIREAT for `fields`.
-pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: Millis, fields: &[&[u8]]) {
+pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: UnixTime, fields: &[&[u8]]) {
     let mut at_buffer = [0; I64_TEXT_MAX];
     let mut count_buffer = [0; I64_TEXT_MAX];
-    let at = format_i64(at, &mut at_buffer);
+    let at = format_i64(at.as_millis(), &mut at_buffer);
     let count = format_i64(fields.len() as i64, &mut count_buffer);
     let mut effect: Names<'_> = SmallVec::new();
     effect.extend_from_slice(&[b"HPEXPIREAT", key.name, at, b"FIELDS", count]);
@@ -375,15 +375,15 @@ fn hpttl(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hexpiretime(ctx: &mut Ctx<'_>) -> Result {
-    reply_expiries(ctx, |at| (at + 500) / 1000)
+    reply_expiries(ctx, |at| (at + 500).seconds())
 }
 
 fn hpexpiretime(ctx: &mut Ctx<'_>) -> Result {
-    reply_expiries(ctx, |at| at)
+    reply_expiries(ctx, UnixTime::as_millis)
 }
 
 /// Replies with each field's expiry, converted by `convert`.
-fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(Millis) -> i64) -> Result {
+fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(UnixTime) -> i64) -> Result {
     let fields = with_compat_error(ctx, Form::Fields, fields_at_two(ctx.args, outcome::SYNTAX))?;
     let key = ctx.key(1);
     let now = now_ms(ctx);
@@ -394,7 +394,7 @@ fn reply_expiries(ctx: &mut Ctx<'_>, convert: impl Fn(Millis) -> i64) -> Result 
         ctx.reply.integer(match found {
             None => -2,
             Some(Field { expire_at_ms: None, .. }) => -1,
-            Some(Field { expire_at_ms: Some(at), .. }) => convert(at as Millis),
+            Some(Field { expire_at_ms: Some(at), .. }) => convert(UnixTime::from_millis(at as i64)),
         });
     }
     Ok(())

@@ -3,7 +3,7 @@
 //! These commands are logged as HSET, HPEXPIREAT, HPERSIST and HDEL. Only a write that keeps a TTL
 //! is logged as HSETEX with KEEPTTL.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
 use ochre_command::args::Cursor;
@@ -20,9 +20,9 @@ use super::expire::{
 use super::mistakes::{Form, with_compat_error};
 use super::read::write_values;
 use super::{
-    GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, hash_mut, hash_view, log_removal,
-    log_values, new_hash, note_expired, notify_fields, now_ms, past_time_event, read_hash,
-    removed_by_past_time,
+    GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, as_field_time, hash_mut, hash_view,
+    log_removal, log_values, new_hash, note_expired, notify_fields, now_ms, past_time_event,
+    read_hash, removed_by_past_time,
 };
 use crate::collection::{self, write_entry};
 
@@ -153,7 +153,7 @@ impl<'a> Options<'a> {
     }
 
     /// The requested expiry in Unix milliseconds, if any.
-    fn time(&self, ctx: &Ctx<'_>) -> Result<Option<Millis>> {
+    fn time(&self, ctx: &Ctx<'_>) -> Result<Option<UnixTime>> {
         match self.expiry {
             Expiry::At(form, given) => form.parse(given, ctx.now().unix_ms, ctx.name()).map(Some),
             Expiry::Unspecified | Expiry::Persist | Expiry::Keep => Ok(None),
@@ -194,7 +194,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
             }
             let changed = match at {
                 Some(_) if is_past => hash.take(field).is_some(),
-                Some(at) => hash.set_expiry(field, at.unsigned_abs()),
+                Some(at) => hash.set_expiry(field, as_field_time(at)),
                 None => hash.persist(field),
             };
             if changed {
@@ -322,13 +322,13 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
 }
 
 /// Sets fields, and the time at which they expire.
-fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: Millis) -> Result {
+fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: UnixTime) -> Result {
     let now = now_ms(ctx);
     ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
         for pair in pairs.chunks_exact(2) {
             hash.set_keeping_expiry(limits, pair[0], pair[1], now);
-            hash.set_expiry(pair[0], at.unsigned_abs());
+            hash.set_expiry(pair[0], as_field_time(at));
         }
         Ok(())
     })?;

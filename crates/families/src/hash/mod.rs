@@ -10,7 +10,7 @@
 //! Valkey 9.1, whose texts, order of checks, rounding and events take precedence where Redis 8.0
 //! differs.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::compat::Compat;
 use ochre_command::data::{Class, Data, Left};
 use ochre_command::outcome::{Result, WRONG_TYPE};
@@ -75,8 +75,8 @@ fn read_hash<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<HashRef<
 
 /// Converts a time to the representation of field expiries.
 #[inline]
-fn as_field_time(now: Millis) -> u64 {
-    now.max(0).unsigned_abs()
+fn as_field_time(now: UnixTime) -> u64 {
+    now.as_millis().max(0).unsigned_abs()
 }
 
 /// The command's time, in the representation of field expiries.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ochre_base::clock::UnixTime;
 use ochre_command::Key;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
@@ -581,7 +582,7 @@ fn expired_fields_are_dropped_in_batches() {
         let mut work = PendingEffects::new(1);
         let mut locked = shards.lock_all();
         let limits = Limits { hash_max_listpack_entries: entries, ..Limits::default() };
-        let env = Env::for_test(shards, &log, &limits, 1000);
+        let env = Env::for_test(shards, &log, &limits, UnixTime::from_millis(1000));
         let mut data = Data { locked: &mut locked, db: 0, env: &env, work: &mut work, keys: &[] };
         let key = Key::new(b"h");
         assert_eq!(drop_expired_fields(&mut data, key, 9), 0);
@@ -601,7 +602,7 @@ fn expired_fields_are_dropped_in_batches() {
         assert_eq!(drop_expired_fields(&mut data, key, 3), 0);
         assert_eq!(data.work.counts.expired_fields, 4);
         assert_eq!(data.work.effects.len(), 2);
-        let later = Env::for_test(shards, &log, &limits, 2000);
+        let later = Env::for_test(shards, &log, &limits, UnixTime::from_millis(2000));
         let mut data = Data { env: &later, ..data };
         assert_eq!(drop_expired_fields(&mut data, key, 100), 6);
         assert!(data.peek(key).is_none());

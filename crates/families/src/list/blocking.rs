@@ -6,6 +6,7 @@
 //! is not allowed, the reply is null. The non-blocking equivalent is logged: LPOP, RPOP, LMOVE or
 //! RPOPLPUSH.
 
+use ochre_base::clock::SteadyTime;
 use ochre_command::args;
 use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::outcome::Result;
@@ -86,7 +87,7 @@ struct Wait<'a> {
     /// The command to run when a key is ready. An empty argument is the placeholder for that key.
     serve: &'a [&'a [u8]],
     key_at: usize,
-    deadline: Option<i64>,
+    deadline: Option<SteadyTime>,
     /// The reply when blocking is not allowed. A timeout always returns a null array, as in Redis
     /// and Valkey, although the BLMOVE documentation differs.
     refused: OnTimeout,
@@ -263,6 +264,7 @@ fn brpoplpush(ctx: &mut Ctx<'_>) -> Result {
 
 #[cfg(test)]
 mod tests {
+    use ochre_base::clock::SteadyTime;
     use ochre_command::ctx::OnTimeout;
     use ochre_resp::Protocol;
     use ochre_types::value::Type;
@@ -334,7 +336,7 @@ mod tests {
             assert_eq!(block.wants, Type::List);
             assert_eq!(block.on_timeout, OnTimeout::NullArray);
             let deadline = line.ends_with("1.5").then_some(bench.now_ms + 1500);
-            assert_eq!(block.deadline, deadline, "{line}");
+            assert_eq!(block.deadline, deadline.map(SteadyTime::from_millis), "{line}");
             let mut template = block.serve.clone();
             template[key_at] = b"*".to_vec();
             assert_eq!(text(&template), serve, "{line}");

@@ -72,7 +72,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let key = ctx.key(1);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     match (options.message, new_id) {
         (None, _) => {}
         // Redis logs a duplicate as it was given, and a new message with its ID.
@@ -298,7 +298,7 @@ fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
         return Err(EMPTY);
     }
 
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     let is_replay = ctx.data.env.is_replay();
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
         // A logged message may be one whose entry is trimmed, or one that has expired at its source.

@@ -232,7 +232,7 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let consumer = ctx.arg(3);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     if peek(&mut ctx.data, key)?.is_none_or(|stream| stream.group(name).is_none()) {
         return Err(no_group(key.name, name));
     }
@@ -301,7 +301,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let name = ctx.arg(2);
     let consumer = ctx.arg(3);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let start = interval_start(ctx.arg(5))?;
     let (count, just_id) = autoclaim_options(ctx.args)?;

@@ -218,7 +218,7 @@ fn destroy(ctx: &mut Ctx<'_>) -> Result {
 fn create_consumer(ctx: &mut Ctx<'_>) -> Result {
     let name = ctx.arg(3);
     let consumer = ctx.arg(4);
-    let now = ctx.now().unix_ms;
+    let now = ctx.now().unix_ms.as_millis();
     let made = change(ctx, Some(name), |stream| {
         Ok(stream.group_mut(name).is_some_and(|group| group.add_consumer(consumer, now).1))
     })?;

@@ -238,13 +238,13 @@ fn groups(ctx: &mut Ctx<'_>) -> Result {
 fn consumers(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(2);
     let name = ctx.arg(3);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     let stream = read(&mut ctx.data, key)?.ok_or(NO_SUCH_KEY)?;
     let group = stream.group(name).ok_or_else(|| no_group_for_key(key.name, name))?;
     let reply = &mut ctx.reply;
     reply.array(group.consumer_count());
     for (_, consumer) in group.consumers() {
-        let since = |ms: i64| if ms < 0 { -1 } else { now_ms.saturating_sub(ms).max(0) };
+        let since = |ms: i64| if ms < 0 { -1 } else { (now_ms - ms).max(0) };
         reply.map(4);
         reply.bulk("name");
         reply.bulk(consumer.name());

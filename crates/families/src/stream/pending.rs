@@ -69,7 +69,7 @@ pub(super) fn idle_ms(pending: &Pending, now_ms: i64) -> i64 {
 fn xpending(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let name = ctx.arg(2);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     let filter = Filter::parse(ctx.args)?;
     let missing = || no_group(key.name, name);
     let stream = read(&mut ctx.data, key)?.ok_or_else(missing)?;

@@ -391,7 +391,7 @@ fn deliver(
 ) -> Result {
     let Some((group, consumer)) = request.group else { return Err(SYNTAX) };
     let key = Key::new(name);
-    let now_ms = ctx.now().unix_ms;
+    let now_ms = ctx.now().unix_ms.as_millis();
     let Ctx { data, reply, .. } = ctx;
     let is_redis_7_0 = data.env.compat == Compat::Redis70;
 

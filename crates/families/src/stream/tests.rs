@@ -1,5 +1,6 @@
 //! Tests of the stream commands: replies, logged effects and blocking.
 
+use ochre_base::clock::SteadyTime;
 use ochre_resp::Protocol;
 use ochre_types::value::Type;
 
@@ -177,7 +178,10 @@ fn a_blocked_read_returns_its_wait_parameters() {
         assert_eq!(bench.run(line), "", "{line}");
         let block = bench.block.take().expect("it waits");
         assert_eq!(String::from_utf8(block.serve.join(&b' ')).unwrap(), serve);
-        assert_eq!((block.wants, block.deadline), (Type::Stream, deadline));
+        assert_eq!(
+            (block.wants, block.deadline),
+            (Type::Stream, deadline.map(SteadyTime::from_millis))
+        );
     }
     bench.may_block = false;
     assert_eq!(bench.run("XREAD BLOCK 0 STREAMS s $"), "*-1|");

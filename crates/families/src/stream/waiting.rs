@@ -29,7 +29,7 @@ pub fn narrow<'a>(args: &[&'a [u8]], chosen: impl Fn(&[u8]) -> bool) -> Option<V
 pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
     let is_group = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"XREADGROUP"));
     let Ok(request) = Request::parse(args, is_group) else { return false };
-    let now_ms = data.env.now.unix_ms;
+    let now_ms = data.env.now.unix_ms.as_millis();
     let stream = peek(data, key);
     let Some((group, _)) = request.group else {
         let Ok(Some(stream)) = stream else { return false };
@@ -40,7 +40,7 @@ pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
     // A deleted key or a wrong type also ends the wait, with an error.
     let Ok(Some(stream)) = stream else { return true };
     let Some(group) = stream.group(group) else { return true };
-    let due = request.claim_ms.is_some_and(|ms| group.has_due(now_ms.saturating_sub(ms)));
+    let due = request.claim_ms.is_some_and(|ms| group.has_due(now_ms - ms));
     due || stream.last().is_some_and(|last| last.id > group.last_id)
 }
 

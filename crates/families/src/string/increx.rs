@@ -15,7 +15,7 @@
 //! The result is logged as SET, so that replicas compute nothing. Cost: O(1). Source: documentation
 //! of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::long_double::LongDouble;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{Cursor, int, is};
@@ -122,7 +122,7 @@ fn increx(ctx: &mut Ctx<'_>) -> Result {
     }
 }
 
-fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Millis>) -> Result {
+fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<UnixTime>) -> Result {
     let low = options.low.map_or(Ok(i64::MIN), int)?;
     let high = options.high.map_or(Ok(i64::MAX), int)?;
     if low > high {
@@ -161,7 +161,7 @@ fn by_float(
     ctx: &mut Ctx<'_>,
     options: &Options<'_>,
     step: &[u8],
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
 ) -> Result {
     let low = options.low.map(Number::finite).transpose()?;
     let high = options.high.map(Number::finite).transpose()?;
@@ -231,7 +231,7 @@ struct Change<'c, 'a> {
     event: &'static str,
     options: &'c Options<'a>,
     /// The requested expiry in Unix milliseconds, if any.
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
 }
 
 impl Change<'_, '_> {
@@ -256,7 +256,7 @@ impl Change<'_, '_> {
         if let Some(at) = given {
             ctx.data.notify(key, Class::Generic, "expire");
             let mut buffer = [0; I64_TEXT_MAX];
-            let at = format_i64(at, &mut buffer);
+            let at = format_i64(at.as_millis(), &mut buffer);
             ctx.data.effect([b"SET", key.name, text, b"PXAT", at].into_iter());
         } else if persists {
             if had.is_some() {

@@ -4,7 +4,7 @@
 //! A time is resolved to absolute milliseconds only after the whole syntax was read, as Redis does:
 //! it decides which error wins.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::outcome::{self, ReplyError, Result};
 
@@ -40,7 +40,7 @@ impl Unit {
     }
 
     /// Converts a time argument to Unix milliseconds. `command` is for the error text.
-    pub(super) fn resolve(self, text: &[u8], now: Millis, command: &str) -> Result<Millis> {
+    pub(super) fn resolve(self, text: &[u8], now: UnixTime, command: &str) -> Result<UnixTime> {
         let n = int(text)?;
         if n <= 0 {
             return Err(outcome::bad_expiry(command));
@@ -50,10 +50,10 @@ impl Unit {
             Self::Millis | Self::UnixMillis => Some(n),
         };
         let at = match self {
-            Self::Seconds | Self::Millis => ms.and_then(|ms| ms.checked_add(now)),
+            Self::Seconds | Self::Millis => ms.and_then(|ms| ms.checked_add(now.as_millis())),
             Self::UnixSeconds | Self::UnixMillis => ms,
         };
-        at.ok_or_else(|| outcome::bad_expiry(command))
+        at.map(UnixTime::from_millis).ok_or_else(|| outcome::bad_expiry(command))
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) enum Expiry<'a> {
 
 impl Expiry<'_> {
     /// The new expiry, if one was given.
-    pub(super) fn resolve(self, now: Millis, command: &str) -> Result<Option<Millis>> {
+    pub(super) fn resolve(self, now: UnixTime, command: &str) -> Result<Option<UnixTime>> {
         match self {
             Self::New(unit, text) => unit.resolve(text, now, command).map(Some),
             Self::Unspecified | Self::Keep | Self::Persist => Ok(None),
@@ -291,7 +291,10 @@ mod tests {
 
     #[test]
     fn times_are_positive_and_do_not_overflow() {
-        let at = |unit: Unit, text: &str| unit.resolve(text.as_bytes(), 1000, "set");
+        let at = |unit: Unit, text: &str| {
+            unit.resolve(text.as_bytes(), UnixTime::from_millis(1000), "set")
+                .map(UnixTime::as_millis)
+        };
         assert_eq!(at(Unit::Seconds, "5"), Ok(6000));
         assert_eq!(at(Unit::Millis, "5"), Ok(1005));
         assert_eq!(at(Unit::UnixSeconds, "5"), Ok(5000));

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::int;
 use ochre_command::data::Class;
@@ -132,7 +133,7 @@ fn getex(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<i64>) {
+fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<UnixTime>) {
     let Some(entry_ref) = ctx.data.find(key) else { return };
     match expiry {
         Some(at) if at <= ctx.expiry_now() => {
@@ -143,7 +144,7 @@ fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<
             ctx.data.db_mut(key).set_expiry(entry_ref, Some(at));
             ctx.data.changed(key, Class::Generic, "expire");
             let mut buffer = [0; I64_TEXT_MAX];
-            let at = format_i64(at, &mut buffer);
+            let at = format_i64(at.as_millis(), &mut buffer);
             ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
         }
         None if persist && ctx.data.expiry_at(key, entry_ref).is_some() => {

@@ -4,7 +4,7 @@
 //! A blocked client supplies a single-key command that runs on its behalf once the key is ready.
 //! The resulting single-key pop is logged.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::SteadyTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{Cursor, deadline, int_or, is, positive_int};
 use ochre_command::ctx::{Block, OnTimeout};
@@ -314,7 +314,7 @@ fn wait(
     names: &[&[u8]],
     serve: Vec<Vec<u8>>,
     key_at: usize,
-    deadline: Option<Millis>,
+    deadline: Option<SteadyTime>,
 ) {
     if !ctx.may_block {
         ctx.reply.null_array();
@@ -334,6 +334,7 @@ fn wait(
 #[cfg(test)]
 mod tests {
     use crate::testing::Bench;
+    use ochre_base::clock::SteadyTime;
     use ochre_resp::Protocol;
 
     #[test]
@@ -407,7 +408,7 @@ mod tests {
         assert_eq!(block.keys, words(&["k1", "k2"]));
         let serve = words(&["BZMPOP", "0", "1", "", "MIN", "COUNT", "3"]);
         assert_eq!((block.serve, block.key_at), (serve, 3));
-        assert_eq!(block.deadline, Some(bench.now_ms + 1500));
+        assert_eq!(block.deadline, Some(SteadyTime::from_millis(bench.now_ms + 1500)));
         bench.may_block = false;
         assert_eq!(bench.run("BZPOPMAX k1 0"), "*-1|");
         assert_eq!(bench.run("BZMPOP 0 1 k1 MAX"), "*-1|");

@@ -1,6 +1,6 @@
 //! The counts of the census: keys, TTLs, tracked and awaited keys.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::slot_set::SlotSet;
 use smallvec::SmallVec;
 
@@ -68,13 +68,13 @@ impl DbCounts {
         }
     }
 
-    fn sample_ttls(&mut self, db: &Db, now_ms: Millis) {
+    fn sample_ttls(&mut self, db: &Db, now_ms: UnixTime) {
         self.ttl_sum_ms = 0;
         self.ttl_samples = 0;
         let Some(segment) = db.table().due_segment(0, u64::MAX) else { return };
         let values = db.table().segment_values(segment);
         for expiry in values.filter_map(|value| db.entry_of(value).expiry).take(SAMPLES) {
-            self.ttl_sum_ms += i128::from(expiry.saturating_sub(now_ms).clamp(0, TTL_MAX_MS));
+            self.ttl_sum_ms += i128::from((expiry - now_ms).clamp(0, TTL_MAX_MS));
             self.ttl_samples += 1;
         }
     }
@@ -122,7 +122,7 @@ impl KeyCounts {
     }
 
     /// These counts, with new samples of the shard's TTLs.
-    pub(super) fn with_new_samples(&self, shard: &Shard, now_ms: Millis) -> Self {
+    pub(super) fn with_new_samples(&self, shard: &Shard, now_ms: UnixTime) -> Self {
         let mut counts = self.clone();
         for db in counts.dbs.iter_mut().filter(|db| db.expires > 0) {
             db.sample_ttls(shard.db(db.index), now_ms);
@@ -133,7 +133,12 @@ impl KeyCounts {
 
     /// Counts a shard, and keeps the samples of TTLs from these counts. O(databases + blocked
     /// clients).
-    pub(super) fn renewed(&self, shard: &Shard, hidden: Option<&SlotSet>, now_ms: Millis) -> Self {
+    pub(super) fn renewed(
+        &self,
+        shard: &Shard,
+        hidden: Option<&SlotSet>,
+        now_ms: UnixTime,
+    ) -> Self {
         let mut counts = self.with_new_numbers(shard, hidden);
         (counts.tracked_keys, counts.tracked_items) = shard.tracked();
         counts.awaited_keys = shard.awaited_keys();

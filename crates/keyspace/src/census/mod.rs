@@ -20,7 +20,7 @@ mod counts;
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::padded::CachePadded;
 use ochre_base::slot_set::SlotSet;
 
@@ -132,14 +132,14 @@ impl Shards {
     }
 
     /// Counts a shard again. Fails if it stays busy after a short spin. `now_ms` is Unix time.
-    pub fn recount(&self, id: ShardId, now_ms: Millis) -> Result<(), Obstacle> {
+    pub fn recount(&self, id: ShardId, now_ms: UnixTime) -> Result<(), Obstacle> {
         let mut locked = self.lock_one_soon(id)?;
         self.recount_all(&mut locked, &mut lock(&self.census.sum), now_ms);
         Ok(())
     }
 
     /// Like [`Shards::recount`], but only if the lock is free.
-    pub fn try_recount(&self, id: ShardId, now_ms: Millis) {
+    pub fn try_recount(&self, id: ShardId, now_ms: UnixTime) {
         if let Some(mut locked) = self.lock_one_if_free(id) {
             self.recount_all(&mut locked, &mut lock(&self.census.sum), now_ms);
         }
@@ -156,7 +156,7 @@ impl Shards {
         &self,
         db: DbIndex,
         hidden: Option<&SlotSet>,
-        now_ms: Millis,
+        now_ms: UnixTime,
     ) -> Result<usize, Obstacle> {
         for id in self.uncounted(hidden) {
             self.recount(id, now_ms)?;
@@ -190,7 +190,7 @@ impl Shards {
     }
 
     /// Samples the TTLs of some shards again. Successive values of `round` cover all shards.
-    pub fn sample_ttls(&self, round: usize, now_ms: Millis) {
+    pub fn sample_ttls(&self, round: usize, now_ms: UnixTime) {
         for id in self.ids().skip(round % SAMPLING_ROUNDS).step_by(SAMPLING_ROUNDS) {
             // A busy shard keeps its samples.
             self.try_lock_one(id, |shard| {
@@ -211,7 +211,7 @@ impl Shards {
     }
 
     /// Counts the locked shards, and removes their marks. The caller must not change them afterwards.
-    fn recount_all(&self, locked: &mut Locked<'_>, sum: &mut Sum, now_ms: Millis) {
+    fn recount_all(&self, locked: &mut Locked<'_>, sum: &mut Sum, now_ms: UnixTime) {
         for shard in locked.each_mut() {
             let counts = shard.counted.renewed(shard, sum.hidden.as_ref(), now_ms);
             sum.replace(shard, counts);
@@ -241,7 +241,7 @@ impl Locked<'_> {
     }
 
     /// The counts that the holder of all locks sees, with its own changes.
-    pub fn counts(&self, hidden: Option<&SlotSet>, now_ms: Millis) -> KeyCounts {
+    pub fn counts(&self, hidden: Option<&SlotSet>, now_ms: UnixTime) -> KeyCounts {
         debug_assert!(self.holds_all());
         let mut sum = KeyCounts::default();
         for shard in self.each() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 
 use crate::db::{Key, NewValue};
@@ -10,7 +11,7 @@ use crate::lock::{Locked, Shards};
 
 fn put(locked: &mut Locked<'_>, db: u16, key: Key<'_>, expiry: Option<i64>) {
     let db = locked.db_mut(db, key);
-    db.put(key, db.find(key), NewValue::Int(1), expiry, 0);
+    db.put(key, db.find(key), NewValue::Int(1), expiry.map(UnixTime::from_millis), 0);
 }
 
 fn remove(locked: &mut Locked<'_>, db: u16, key: Key<'_>) {
@@ -46,16 +47,22 @@ fn the_census_agrees_with_a_model() {
         drop(locked);
         let counts = match rng.below(30) {
             0 => {
-                assert_eq!(shards.key_count(db, None, 1000), shards.count_by_cut(db, None));
+                assert_eq!(
+                    shards.key_count(db, None, UnixTime::from_millis(1000)),
+                    shards.count_by_cut(db, None)
+                );
                 shards.counts()
             }
             1 => {
-                shards.uncounted(None).iter().for_each(|id| shards.recount(*id, 1000).unwrap());
+                shards
+                    .uncounted(None)
+                    .iter()
+                    .for_each(|id| shards.recount(*id, UnixTime::from_millis(1000)).unwrap());
                 shards.counts()
             }
-            2 => shards.lock_all().counts(None, 1000),
+            2 => shards.lock_all().counts(None, UnixTime::from_millis(1000)),
             3 => {
-                shards.sample_ttls(step, 1000);
+                shards.sample_ttls(step, UnixTime::from_millis(1000));
                 continue;
             }
             _ => continue,
@@ -79,12 +86,12 @@ fn only_shards_that_may_have_changed_are_counted_again() {
     shards.try_read_one(5, |_| ());
     assert_eq!(shards.uncounted(None), [3, 70, 511]);
     let busy = shards.lock_set(&[70]);
-    assert!(shards.recount(3, 0).is_ok());
-    assert!(shards.recount(70, 0).is_err());
-    assert!(shards.key_count(0, None, 0).is_err());
+    assert!(shards.recount(3, UnixTime::from_millis(0)).is_ok());
+    assert!(shards.recount(70, UnixTime::from_millis(0)).is_err());
+    assert!(shards.key_count(0, None, UnixTime::from_millis(0)).is_err());
     drop(busy);
     assert_eq!(shards.uncounted(None), [70, 511]);
-    assert!(shards.key_count(0, None, 0).is_ok());
+    assert!(shards.key_count(0, None, UnixTime::from_millis(0)).is_ok());
     assert!(shards.uncounted(None).is_empty());
 }
 
@@ -106,7 +113,9 @@ fn a_key_that_moves_between_shards_is_counted_once() {
             is_over.store(true, Ordering::Relaxed);
         });
         while !is_over.load(Ordering::Relaxed) {
-            for count in [shards.key_count(0, None, 0), shards.count_by_cut(0, None)] {
+            for count in
+                [shards.key_count(0, None, UnixTime::from_millis(0)), shards.count_by_cut(0, None)]
+            {
                 assert_eq!(count.unwrap_or(1), 1);
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 
 use super::training::Store;
@@ -61,7 +62,7 @@ fn change(shard: &mut Shard, model: &mut BTreeMap<(u16, u8), &[u8]>, rng: &mut R
         0 => (db.copy(slot), model[&from]),
         1 => (db.detach(slot).value, model.remove(&from).expect("the model has the key")),
         2 => return drop((db.remove(slot), model.remove(&from))),
-        _ => return db.set_expiry(slot, Some(1 << 41)),
+        _ => return db.set_expiry(slot, Some(UnixTime::from_millis(1 << 41))),
     };
     let db = shard.db_mut(to.0);
     let name = [to.1];
@@ -104,7 +105,7 @@ fn strings_and_their_counts_agree_with_a_model() {
                 }
             });
         }
-        assert_eq!(shards.lock_all().counts(None, 0).compressed, sizes);
+        assert_eq!(shards.lock_all().counts(None, UnixTime::from_millis(0)).compressed, sizes);
         compressed_reads += sizes.values;
     }
     assert!(compressed_reads > 5000);
@@ -159,6 +160,6 @@ fn a_process_without_room_for_the_trainer_still_compresses() {
     }
     store.0.compression.run_round(&store, 0.1, 1);
 
-    let sizes = store.0.lock_all().counts(None, 0).compressed;
+    let sizes = store.0.lock_all().counts(None, UnixTime::from_millis(0)).compressed;
     assert!(sizes.values == 200 && sizes.ratio() > 4.0, "{sizes:?}");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 
 use super::KeyId;
@@ -12,7 +12,7 @@ use crate::evict::{AccessClock, Order};
 #[derive(Debug, Clone, Copy)]
 struct Resident {
     /// Unix milliseconds; the maximum without a TTL.
-    expiry: Millis,
+    expiry: UnixTime,
     id: KeyId,
     access: u32,
     bytes: u32,
@@ -57,8 +57,8 @@ impl Miniature {
     }
 
     /// The position of a key that has not expired.
-    pub(super) fn find(&mut self, id: KeyId, now_ms: Millis) -> Option<usize> {
-        self.order.clock = AccessClock { seconds: (now_ms / 1000) as u32, ..self.order.clock };
+    pub(super) fn find(&mut self, id: KeyId, now_ms: UnixTime) -> Option<usize> {
+        self.order.clock = AccessClock { seconds: (now_ms.seconds()) as u32, ..self.order.clock };
         let at = *self.positions.get(&id)? as usize;
         if self.residents[at].expiry < now_ms {
             self.remove(at);
@@ -77,7 +77,7 @@ impl Miniature {
     }
 
     /// Stores a key, and evicts others. `at` is the result of [`Miniature::find`].
-    pub(super) fn store(&mut self, id: KeyId, at: Option<usize>, bytes: u32, expiry: Millis) {
+    pub(super) fn store(&mut self, id: KeyId, at: Option<usize>, bytes: u32, expiry: UnixTime) {
         let old = at.map(|at| self.take(at).access);
         let access = match (old, self.order.policy.is_adaptive()) {
             (Some(old), true) => self.learner.overwrite(&self.model, old),
@@ -124,7 +124,7 @@ impl Miniature {
         }
     }
 
-    pub(super) fn remove_expired(&mut self, now_ms: Millis) {
+    pub(super) fn remove_expired(&mut self, now_ms: UnixTime) {
         for at in (0..self.len()).rev() {
             if self.residents[at].expiry < now_ms {
                 self.remove(at);

@@ -20,7 +20,7 @@ mod prediction;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::memory::{self, Uncounted, Working};
 use ochre_base::padded::CachePadded;
 use ochre_os::sync::Mutex;
@@ -51,7 +51,7 @@ pub struct Found {
     /// The key's memory, in bytes.
     pub bytes: usize,
     /// Unix milliseconds.
-    pub expiry: Option<Millis>,
+    pub expiry: Option<UnixTime>,
 }
 
 /// A command's use of a key, with the key's state afterwards.
@@ -159,14 +159,14 @@ impl Curve {
 /// The events and the real counts that one thread has not reported to the [`Curve`] yet.
 #[derive(Debug, Default)]
 pub struct Observer {
-    events: Vec<(KeyId, Use, Millis)>,
+    events: Vec<(KeyId, Use, UnixTime)>,
     lookups: u64,
     misses: u64,
 }
 
 impl Observer {
     /// Records the use of a watched key at a Unix time.
-    pub fn note(&mut self, curve: &Curve, db: DbIndex, hash: u64, what: Use, now_ms: Millis) {
+    pub fn note(&mut self, curve: &Curve, db: DbIndex, hash: u64, what: Use, now_ms: UnixTime) {
         let id = (hash.wrapping_add(db.into()).wrapping_mul(0xD6E8_FEB8_6659_FD93) >> 32) as KeyId;
         // Further hits of a hot key change no miniature's misses.
         if self.events.last() != Some(&(id, what, now_ms)) {

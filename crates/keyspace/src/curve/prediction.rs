@@ -1,6 +1,6 @@
 //! The ten miniatures of one setting, and the hit ratios that follow from their misses.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, UnixTime};
 
 use super::miniature::Miniature;
 use super::{Cache, Found, KeyId, Use};
@@ -58,7 +58,7 @@ pub(super) struct Prediction {
     /// All sizes under the real policy, and then under the adaptive one if that is another.
     miniatures: Vec<Miniature>,
     memos: Vec<Memo>,
-    swept_at_ms: Millis,
+    swept_at_ms: UnixTime,
     period: Counts,
     period_reads: usize,
     /// The keys at each size when the period began; `None` during the first.
@@ -81,7 +81,7 @@ impl Prediction {
             rate: cache.rate(),
             miniatures: orders.map(Miniature::new).collect(),
             memos: vec![Memo::default(); MEMOS],
-            swept_at_ms: 0,
+            swept_at_ms: UnixTime::ZERO,
             period: Counts::default(),
             period_reads: 0,
             period_residents: None,
@@ -109,8 +109,8 @@ impl Prediction {
         self.miniatures.iter().map(Miniature::len).max().unwrap_or(0)
     }
 
-    pub(super) fn apply(&mut self, id: KeyId, what: Use, now_ms: Millis) {
-        if now_ms.abs_diff(self.swept_at_ms) >= 1000 {
+    pub(super) fn apply(&mut self, id: KeyId, what: Use, now_ms: UnixTime) {
+        if (now_ms - self.swept_at_ms).unsigned_abs() >= 1000 {
             self.swept_at_ms = now_ms;
             self.miniatures.iter_mut().for_each(|it| it.remove_expired(now_ms));
         }
@@ -134,7 +134,7 @@ impl Prediction {
         self.memos[slot] = memo;
     }
 
-    fn read(&mut self, memo: &mut Memo, found: Option<Found>, now_ms: Millis) {
+    fn read(&mut self, memo: &mut Memo, found: Option<Found>, now_ms: UnixTime) {
         // A few hot keys must not end a period.
         if (self.period_reads as u16).wrapping_sub(memo.last_read) > 16 {
             self.period_reads += 1;
@@ -157,16 +157,16 @@ impl Prediction {
                     memo.id,
                     None,
                     clamped(found.bytes),
-                    renewed.unwrap_or(Millis::MAX),
+                    renewed.unwrap_or(UnixTime::MAX),
                 );
             }
         }
     }
 
-    fn write(&mut self, memo: &mut Memo, found: Found, now_ms: Millis) {
+    fn write(&mut self, memo: &mut Memo, found: Found, now_ms: UnixTime) {
         let is_refill = std::mem::take(&mut memo.was_missed);
-        let expiry = found.expiry.unwrap_or(Millis::MAX);
-        memo.ttl_ms = clamped(expiry.saturating_sub(now_ms).max(0) as usize);
+        let expiry = found.expiry.unwrap_or(UnixTime::MAX);
+        memo.ttl_ms = clamped((expiry - now_ms).max(0) as usize);
 
         for miniature in &mut self.miniatures {
             let at = miniature.find(memo.id, now_ms);
@@ -176,7 +176,7 @@ impl Prediction {
         }
     }
 
-    fn delete(&mut self, id: KeyId, now_ms: Millis) {
+    fn delete(&mut self, id: KeyId, now_ms: UnixTime) {
         for miniature in &mut self.miniatures {
             if let Some(at) = miniature.find(id, now_ms) {
                 miniature.remove(at);
@@ -278,7 +278,7 @@ mod tests {
         let mut rng = Rng::new(1);
         let read = Use::Read(Some(Found { bytes: 100, expiry: None }));
         let first = (0..100_000).find_map(|now_ms| {
-            prediction.apply(rng.below(6000) as KeyId, read, now_ms);
+            prediction.apply(rng.below(6000) as KeyId, read, UnixTime::from_millis(now_ms));
             prediction.count_real(100, 67);
             prediction.points()?.get(SIZES - 1).copied()
         });

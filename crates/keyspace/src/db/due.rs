@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_types::arena::Ref;
 
 use crate::entry::Entry;
@@ -15,7 +15,7 @@ impl Db {
     pub fn due_in_segment(
         &mut self,
         segment: usize,
-        now: Millis,
+        now: UnixTime,
         max: usize,
         due: &mut Vec<Vec<u8>>,
     ) -> bool {
@@ -59,7 +59,7 @@ impl Db {
     }
 
     /// Pops the name of a hash that may have an expired field.
-    pub fn take_due_hash(&mut self, now: Millis) -> Option<Arc<[u8]>> {
-        self.field_expiries.take_due(now.max(0) as u64)
+    pub fn take_due_hash(&mut self, now: UnixTime) -> Option<Arc<[u8]>> {
+        self.field_expiries.take_due(super::deadline(now))
     }
 }

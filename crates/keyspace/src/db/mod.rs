@@ -23,7 +23,7 @@ mod walk;
 
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
@@ -102,7 +102,7 @@ pub struct TakenValue {
     /// The value in its stored form.
     pub value: Detached,
     /// The key's expiry, in Unix milliseconds.
-    pub expiry: Option<Millis>,
+    pub expiry: Option<UnixTime>,
     /// The key's LRU or LFU access clock.
     pub access: u32,
 }
@@ -265,7 +265,7 @@ impl Db {
         key: Key<'_>,
         slot: Option<EntryRef>,
         value: NewValue<'_>,
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
         access: u32,
     ) -> Option<Value> {
         self.field_expiries.forget(key.name);
@@ -324,7 +324,7 @@ impl Db {
         key: Key<'_>,
         slot: Option<EntryRef>,
         value: &[u8],
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
         access: u32,
     ) -> Option<Value> {
         self.dictionaries.add(value);
@@ -338,7 +338,7 @@ impl Db {
         key: Key<'_>,
         slot: Option<EntryRef>,
         mut value: Value,
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
         access: u32,
     ) -> Option<Value> {
         note_fields(&mut self.field_expiries, key.name, &value);
@@ -365,7 +365,7 @@ impl Db {
         key: Key<'_>,
         slot: Option<EntryRef>,
         object: u32,
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
         access: u32,
     ) -> Option<Value> {
         let kind = Kind::Object;
@@ -430,14 +430,14 @@ impl Db {
     }
 
     #[cold]
-    fn note_new_deadline(&mut self, key: &[u8], hash: u64, at: Millis) {
+    fn note_new_deadline(&mut self, key: &[u8], hash: u64, at: UnixTime) {
         if let Some(slot) = self.find(Key { name: key, hash }) {
             self.table.add_deadline(slot, deadline(at));
         }
     }
 
     /// Sets or clears the expiry of the key at `slot`. O(1), or a move of the entry.
-    pub fn set_expiry(&mut self, slot: EntryRef, expiry: Option<Millis>) {
+    pub fn set_expiry(&mut self, slot: EntryRef, expiry: Option<UnixTime>) {
         self.rewrite(slot, |parts| parts.expiry = expiry);
     }
 
@@ -718,8 +718,8 @@ fn note_fields(index: &mut FieldExpiries, name: &[u8], value: &Value) {
 
 /// Converts an expiry to an unsigned table deadline, clamping times before 1970 to 0.
 #[inline]
-pub(crate) fn deadline(at: Millis) -> u64 {
-    at.max(0) as u64
+pub(crate) fn deadline(at: UnixTime) -> u64 {
+    at.as_millis().max(0) as u64
 }
 
 /// The entry kind and bytes for storing a value inline; `None` if it is too large.

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::slot;
 use ochre_base::slot_set::SlotSet;
 
@@ -31,13 +31,13 @@ impl SlotCounts {
 
 impl Db {
     /// Makes active expiry visit a segment again: it holds expired keys of a running import.
-    pub(crate) fn keep_segment_due(&mut self, segment: usize, now: Millis) {
+    pub(crate) fn keep_segment_due(&mut self, segment: usize, now: UnixTime) {
         self.table.set_earliest(segment, super::deadline(now));
     }
 
     /// Makes active expiry visit a hash of a running import again in a second.
-    pub fn postpone_hash(&mut self, name: &[u8], now: Millis) {
-        self.field_expiries.note(name, now.max(0) as u64 + 1000);
+    pub fn postpone_hash(&mut self, name: &[u8], now: UnixTime) {
+        self.field_expiries.note(name, super::deadline(now + 1000));
     }
 
     /// Number of keys in a cluster slot of this shard, including expired ones not yet deleted.

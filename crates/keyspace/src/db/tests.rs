@@ -1,6 +1,7 @@
 //! Model tests for a database: each key keeps its value, expiry and clock, and all memory is freed.
 
 use super::*;
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 use ochre_types::defrag::Defrag;
 use ochre_types::hash::Hash;
@@ -8,7 +9,7 @@ use ochre_types::limits::Limits;
 use ochre_types::set::Set;
 use std::collections::BTreeMap;
 
-type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Millis>)>;
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<UnixTime>)>;
 
 fn text_of(db: &Db, slot: EntryRef) -> Vec<u8> {
     let entry = db.entry(slot);
@@ -58,12 +59,12 @@ fn strings_agree_with_the_model() {
                     let value = random_value(&mut rng);
                     let raw = rng.below(3) == 0;
                     let new = if raw { NewValue::Raw(&value) } else { NewValue::Text(&value) };
-                    db.put(key, slot, new, expiry, 5);
-                    model.insert(name.clone(), (value, expiry));
+                    db.put(key, slot, new, expiry.map(UnixTime::from_millis), 5);
+                    model.insert(name.clone(), (value, expiry.map(UnixTime::from_millis)));
                 }
                 (2, Some(slot)) => {
-                    db.set_expiry(slot, expiry);
-                    model.get_mut(&name).unwrap().1 = expiry;
+                    db.set_expiry(slot, expiry.map(UnixTime::from_millis));
+                    model.get_mut(&name).unwrap().1 = expiry.map(UnixTime::from_millis);
                 }
                 (3, Some(slot)) => {
                     db.remove(slot);
@@ -109,8 +110,8 @@ fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
         let name = format!("k{n}").into_bytes();
         let value = random_value(&mut rng);
         let expiry = (n % 3 == 0).then_some(1_600_000_000_000);
-        db.put(Key::new(&name), None, NewValue::Text(&value), expiry, 0);
-        model.insert(name, (value, expiry));
+        db.put(Key::new(&name), None, NewValue::Text(&value), expiry.map(UnixTime::from_millis), 0);
+        model.insert(name, (value, expiry.map(UnixTime::from_millis)));
     }
     model.retain(|name, _| {
         let stays = rng.below(5) == 0;
@@ -134,7 +135,7 @@ fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
     assert!(db.free_bytes() < free / 3 && db.objects.heap_bytes() < objects / 3);
     let mut due = Vec::new();
     for segment in 0..db.table().segments() {
-        db.due_in_segment(segment, Millis::MAX, usize::MAX, &mut due);
+        db.due_in_segment(segment, UnixTime::MAX, usize::MAX, &mut due);
     }
     assert_eq!(due.len(), db.expires());
 }
@@ -146,7 +147,13 @@ fn collections_grow_out_of_their_entry_and_vanish_when_empty() {
     let mut db = Db::default();
     let limits = Limits::default();
     let key = Key::new(b"set");
-    db.put(key, None, NewValue::Whole(Value::Set(Set::new())), Some(1_700_000_000_000), 0);
+    db.put(
+        key,
+        None,
+        NewValue::Whole(Value::Set(Set::new())),
+        Some(UnixTime::from_millis(1_700_000_000_000)),
+        0,
+    );
     for n in 0..2000 {
         let slot = db.find(key).unwrap();
         let (added, edited) = db.edit(slot, |value| match value {
@@ -154,7 +161,10 @@ fn collections_grow_out_of_their_entry_and_vanish_when_empty() {
             _ => panic!("a set"),
         });
         assert!(added && matches!(edited, Edited::Kept));
-        assert_eq!(db.entry(db.find(key).unwrap()).expiry, Some(1_700_000_000_000));
+        assert_eq!(
+            db.entry(db.find(key).unwrap()).expiry,
+            Some(UnixTime::from_millis(1_700_000_000_000))
+        );
     }
     assert_eq!(db.entry(db.find(key).unwrap()).kind, Kind::Object);
     for n in 0..2000 {
@@ -207,7 +217,7 @@ fn a_small_value_keeps_its_encoding() {
         let detached = db.detach(db.find(Key::new(b"copy")).unwrap()).value;
         db.put(Key::new(b"b"), None, NewValue::Detached(detached), None, 0);
         assert_eq!(encoding(&db, b"b"), "hashtable");
-        assert_eq!(db.take_due_hash(1 << 41).is_some(), expires);
+        assert_eq!(db.take_due_hash(UnixTime::from_millis(1 << 41)).is_some(), expires);
         db.remove(db.find(Key::new(b"b")).unwrap());
     }
 }
@@ -217,14 +227,20 @@ fn entries_due_in_a_segment_are_found_in_batches() {
     let mut db = Db::default();
     for n in 0..300i64 {
         let name = n.to_string().into_bytes();
-        db.put(Key::new(&name), None, NewValue::Int(n), Some(1_600_000_000_000 + n), 0);
+        db.put(
+            Key::new(&name),
+            None,
+            NewValue::Int(n),
+            Some(UnixTime::from_millis(1_600_000_000_000 + n)),
+            0,
+        );
     }
     let now = 1_600_000_000_000 + 150;
     let mut all = Vec::new();
     let mut from = 0;
     while let Some(segment) = db.table().due_segment(from, now as u64) {
         let mut due = Vec::new();
-        let done = db.due_in_segment(segment, now, 7, &mut due);
+        let done = db.due_in_segment(segment, UnixTime::from_millis(now), 7, &mut due);
         for name in &due {
             let slot = db.find(Key::new(name)).unwrap();
             db.remove(slot);
@@ -266,7 +282,7 @@ fn the_count_of_hashes_with_field_ttls_agrees_with_a_walk() {
         let is_hash = slot.is_some_and(|slot| db.stored(&db.entry(slot)).hash().is_some());
         match (rng.below(8), slot) {
             (0, Some(slot)) => drop(db.remove(slot)),
-            (1, Some(slot)) => db.set_expiry(slot, Some(9000)),
+            (1, Some(slot)) => db.set_expiry(slot, Some(UnixTime::from_millis(9000))),
             (2, Some(slot)) => {
                 let taken = db.detach(slot);
                 let other = [rng.below(20) as u8];

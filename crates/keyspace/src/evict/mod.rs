@@ -11,7 +11,7 @@
 
 pub mod adaptive;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 
 use self::adaptive::{Model, Usage, stamp};
@@ -401,7 +401,7 @@ impl Order {
         &self,
         model: &Model,
         access: u32,
-        expiry: Option<Millis>,
+        expiry: Option<UnixTime>,
         size: impl FnOnce() -> f32,
     ) -> u64 {
         match self.policy {
@@ -416,8 +416,8 @@ impl Order {
     }
 }
 
-fn expiry_rank(expiry: Option<Millis>) -> u64 {
-    expiry.map_or(u64::MAX, |at| at.max(0) as u64)
+fn expiry_rank(expiry: Option<UnixTime>) -> u64 {
+    expiry.map_or(u64::MAX, crate::db::deadline)
 }
 
 /// Offers a candidate to the pool, which stays free of duplicates and sorted with the best last.
@@ -447,7 +447,7 @@ mod tests {
     use super::*;
     use crate::db::NewValue;
 
-    fn fill(shards: &Shards, count: u32, expiry: impl Fn(u32) -> Option<Millis>) {
+    fn fill(shards: &Shards, count: u32, expiry: impl Fn(u32) -> Option<UnixTime>) {
         for n in 0..count {
             let name = n.to_string().into_bytes();
             let key = Key::new(&name);
@@ -458,7 +458,9 @@ mod tests {
 
     fn evict_all(policy: Policy, seconds: u32, count: u32) -> Vec<u32> {
         let shards = Shards::new(64);
-        fill(&shards, count, |n| (n % 2 == 0).then_some(1_700_000_000_000 + i64::from(n)));
+        fill(&shards, count, |n| {
+            (n % 2 == 0).then_some(UnixTime::from_millis(1_700_000_000_000 + i64::from(n)))
+        });
         let clock = AccessClock {
             lfu: policy.is_lfu(),
             seconds,
@@ -520,7 +522,13 @@ mod tests {
                 crowd += 1;
                 let expiry = (db > 0 || crowd % ttl_every == 0).then_some(1 << 41);
                 let mut locked = shards.lock_set(&[shards.of(key.hash)]);
-                locked.db_mut(db, key).put(key, None, NewValue::Int(0), expiry, 0);
+                locked.db_mut(db, key).put(
+                    key,
+                    None,
+                    NewValue::Int(0),
+                    expiry.map(UnixTime::from_millis),
+                    0,
+                );
                 chosen.extend(expiry.map(|_| (name, 0)));
             }
 

@@ -36,6 +36,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ochre_base::clock::Ticks;
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::Part;
 use ochre_types::value::Value;
@@ -160,7 +161,7 @@ impl std::fmt::Debug for Walker {
 /// Context of a snapshot scan.
 struct Turn<'a> {
     shards: &'a Shards,
-    clock_ns: &'a dyn Fn() -> u64,
+    clock_ns: &'a dyn Fn() -> Ticks,
     /// Callback that runs between lock acquisitions, with no lock held.
     between: &'a mut dyn FnMut(),
     holds: LockTimes,
@@ -172,7 +173,7 @@ impl Turn<'_> {
         let (held_ns, result) = self.shards.visit_walking(id, |shard| {
             let began = clock_ns();
             let result = visit(shard);
-            (clock_ns().saturating_sub(began), result)
+            ((clock_ns() - began), result)
         });
         self.holds.count += 1;
         self.holds.total_ns += held_ns;
@@ -188,7 +189,7 @@ impl Walker {
     pub fn walk(
         &self,
         shards: &Shards,
-        clock_ns: &dyn Fn() -> u64,
+        clock_ns: &dyn Fn() -> Ticks,
         mut between: impl FnMut(),
     ) -> LockTimes {
         let holds = LockTimes::default();

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::memory::Uncounted;
 use ochre_types::capture::Head;
 use ochre_types::value::Value;
@@ -37,7 +37,7 @@ pub struct Ticket {
     /// The key's name when the snapshot began.
     pub key: Box<[u8]>,
     /// The key's expiry in Unix milliseconds.
-    pub expiry: Option<Millis>,
+    pub expiry: Option<UnixTime>,
     /// The key's access clock.
     pub access: u32,
     /// The value's header, which precedes its elements.

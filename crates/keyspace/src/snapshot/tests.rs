@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
 use ochre_base::cases;
+use ochre_base::clock::UnixTime;
 use ochre_base::rng::Rng;
 use ochre_types::capture::Head;
 use ochre_types::hash::Hash;
@@ -22,7 +23,7 @@ use crate::db::{Key, NewValue, TakenValue, Text};
 
 type Id = (DbIndex, Vec<u8>);
 /// A value as lines in canonical order, and its expiry.
-type Content = (Vec<String>, Option<i64>);
+type Content = (Vec<String>, Option<UnixTime>);
 type State = BTreeMap<Id, Content>;
 
 /// A capture sink that records everything.
@@ -191,9 +192,11 @@ fn change(shards: &Shards, what: u8, n: u16, size: u16) {
     match (what, slot) {
         (0..=3, _) => {
             let expiry = (n.is_multiple_of(2)).then_some(2_000_000_000_000 + i64::from(size));
-            db.put(key, slot, NewValue::Raw(&text), expiry, 0);
+            db.put(key, slot, NewValue::Raw(&text), expiry.map(UnixTime::from_millis), 0);
         }
-        (4, Some(slot)) => db.set_expiry(slot, Some(i64::from(size) + 2_000_000_000_000)),
+        (4, Some(slot)) => {
+            db.set_expiry(slot, Some(UnixTime::from_millis(i64::from(size) + 2_000_000_000_000)))
+        }
         (5, Some(slot)) => drop(db.remove(slot)),
         (6, Some(slot)) => {
             if let Some(bytes) = db.inline_text_mut(slot).and_then(|bytes| bytes.first_mut()) {
@@ -313,7 +316,10 @@ fn change_large(shards: &Shards, rng: &mut Rng) {
     };
     match rng.below(40) {
         0 => drop(db.remove(slot)),
-        1 => db.set_expiry(slot, Some(2_000_000_000_000 + rng.below(1000) as i64)),
+        1 => db.set_expiry(
+            slot,
+            Some(UnixTime::from_millis(2_000_000_000_000 + rng.below(1000) as i64)),
+        ),
         2 => drop(db.put(keys[0], Some(slot), NewValue::Raw(b"text"), None, 0)),
         3 | 4 => {
             let copy = db.copy(slot);
@@ -378,7 +384,7 @@ proptest! {
             let expected = state(&shards);
             let (taken, walker) = begin(&shards);
             let mut rest = during.iter();
-            walker.walk(&shards, &|| 0, || {
+            walker.walk(&shards, &|| Ticks::ZERO, || {
                 for &(what, n, size) in rest.by_ref().take(pace) { change(&shards, what, n, size); }
             });
             assert_holds(&taken, &expected, round);
@@ -410,7 +416,7 @@ fn a_snapshot_holds_large_collections_as_they_were_at_its_start() {
                 change_large(&shards, &mut rng);
             }
             let mut steps = 0;
-            walker.walk(&shards, &|| 0, || {
+            walker.walk(&shards, &|| Ticks::ZERO, || {
                 steps += 1;
                 if steps == gives_up_after {
                     taken.give_up();
@@ -480,7 +486,7 @@ fn a_snapshot_misses_no_entry_that_compaction_would_move() {
     let (taken, walker) = begin(&shards);
     let mut rng = Rng::new(1);
     let mut blocked = 0;
-    walker.walk(&shards, &|| 0, || {
+    walker.walk(&shards, &|| Ticks::ZERO, || {
         blocked += u32::from(defrag() == 0);
         for _ in 0..3 {
             let name = &names[rng.below(names.len() as u64) as usize];
@@ -512,6 +518,6 @@ fn a_lost_value_aborts_the_snapshot() {
         drop(db.detach(slot));
     }
     assert!(!taken.is_wanted());
-    walker.walk(&shards, &|| 0, || ());
+    walker.walk(&shards, &|| Ticks::ZERO, || ());
     assert!(taken.all.lock().unwrap().is_empty());
 }

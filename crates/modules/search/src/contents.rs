@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ochre_base::clock::{Millis, has_expired};
+use ochre_base::clock::{UnixTime, has_expired};
 use ochre_base::memory::occupied;
 use ochre_base::slot::slot_of;
 use ochre_vector::index::VectorIndex;
@@ -31,14 +31,14 @@ pub(crate) type DocId = u32;
 /// An id after all documents.
 pub(crate) const END: DocId = DocId::MAX;
 /// The expiry that marks a tombstone. It is before all others.
-const TOMBSTONE: Millis = Millis::MIN;
+const TOMBSTONE: UnixTime = UnixTime::MIN;
 
 /// The metadata of an indexed key that can change without its indexed values.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Version {
     /// The number of the key's last write, which orders equal results. 0 if a scan has found the key.
     pub(crate) write: u64,
-    pub(crate) expiry: Option<Millis>,
+    pub(crate) expiry: Option<UnixTime>,
     /// See [`crate::index::Definition::fingerprint`].
     pub(crate) fingerprint: u64,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Doc {
 pub(crate) struct Details {
     pub(crate) key: Arc<[u8]>,
     pub(crate) fingerprint: u64,
-    expiry: Millis,
+    expiry: UnixTime,
     pub(crate) payload: Option<Box<[u8]>>,
     /// The document's listing in each dictionary, in the order of [`Contents::dictionaries`].
     listings: Box<[u8]>,
@@ -83,7 +83,7 @@ pub(crate) struct Contents {
     /// A tree, because a hash table would stop all queries while it grows.
     ids: BTreeMap<Arc<[u8]>, DocId>,
     /// The documents whose keys have a TTL, by its end.
-    expiries: BTreeSet<(Millis, DocId)>,
+    expiries: BTreeSet<(UnixTime, DocId)>,
     /// The number of documents in each hash slot that has any.
     slots: BTreeMap<u16, u32>,
     /// The keys with hash fields that have a TTL, whether they are documents or not.
@@ -138,12 +138,12 @@ impl Contents {
     }
 
     /// Number of documents that have expired by `now`. O(that number).
-    pub(crate) fn expired(&self, now: Millis) -> usize {
+    pub(crate) fn expired(&self, now: UnixTime) -> usize {
         self.expiries.iter().take_while(|(at, _)| has_expired(*at, now)).count()
     }
 
     /// Whether any document has expired by `now`.
-    pub(crate) fn has_expired(&self, now: Millis) -> bool {
+    pub(crate) fn has_expired(&self, now: UnixTime) -> bool {
         self.expiries.first().is_some_and(|(at, _)| has_expired(*at, now))
     }
 
@@ -158,7 +158,7 @@ impl Contents {
     }
 
     /// The time at which a document's key expires.
-    pub(crate) fn expiry(&self, id: DocId) -> Option<Millis> {
+    pub(crate) fn expiry(&self, id: DocId) -> Option<UnixTime> {
         self.doc(id).has_expiry.then(|| self.details(id).expiry)
     }
 
@@ -315,7 +315,7 @@ impl Contents {
         id
     }
 
-    fn set_expiry(&mut self, id: DocId, expiry: Option<Millis>) {
+    fn set_expiry(&mut self, id: DocId, expiry: Option<UnixTime>) {
         if let Some(old) = self.expiry(id) {
             self.expiries.remove(&(old, id));
         }

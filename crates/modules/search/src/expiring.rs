@@ -6,17 +6,17 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ochre_base::clock::{Millis, has_expired};
+use ochre_base::clock::{UnixTime, has_expired};
 
 #[derive(Debug, Default)]
 pub(crate) struct Expiring {
-    by_time: BTreeSet<(Millis, Arc<[u8]>)>,
-    times: HashMap<Arc<[u8]>, Millis>,
+    by_time: BTreeSet<(UnixTime, Arc<[u8]>)>,
+    times: HashMap<Arc<[u8]>, UnixTime>,
 }
 
 impl Expiring {
     /// Sets the time at which a hash's first field expires. `None` forgets the key.
-    pub(crate) fn set(&mut self, name: &Arc<[u8]>, time: Option<Millis>) {
+    pub(crate) fn set(&mut self, name: &Arc<[u8]>, time: Option<UnixTime>) {
         if let Some((name, old)) = self.times.remove_entry(name) {
             self.by_time.remove(&(old, name));
         }
@@ -27,7 +27,7 @@ impl Expiring {
     }
 
     /// The keys that may have a field that has expired by `now`.
-    pub(crate) fn due(&self, now: Millis) -> Vec<Arc<[u8]>> {
+    pub(crate) fn due(&self, now: UnixTime) -> Vec<Arc<[u8]>> {
         let due = self.by_time.iter().take_while(|(time, _)| has_expired(*time, now));
         due.map(|(_, name)| Arc::clone(name)).collect()
     }

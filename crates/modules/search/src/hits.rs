@@ -8,6 +8,7 @@
 use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 
+use ochre_base::clock::{Ticks, UnixTime};
 use ochre_base::token::{self, Deadline};
 use ochre_command::{Ctx, Data, Key, Result};
 use ochre_keyspace::shard::Shard;
@@ -40,7 +41,7 @@ pub(crate) struct Request {
     /// The time limit for indexing earlier writes. Only a query's own TIMEOUT sets one.
     pub(crate) refresh_timeout_ms: u64,
     /// For FT.PROFILE: the monotonic time at which the command began.
-    pub(crate) profiled_since_ns: Option<u64>,
+    pub(crate) profiled_since_ns: Option<Ticks>,
 }
 
 /// The copy of a result's key.
@@ -85,7 +86,7 @@ impl Request {
             };
         }
 
-        let clock = || server.ticks_ns();
+        let clock = || server.ticks_ns().as_nanos();
         let timer = Timer { clock: &clock, measures: profile.is_some() };
         let hidden = Hidden::of(&contents, data.part());
         let index = IndexView {
@@ -135,7 +136,7 @@ impl Request {
             schema: &self.definition.schema,
             contents,
             hidden,
-            now: 0,
+            now: UnixTime::ZERO,
             as_of: None,
             is_in_cluster: false,
         }

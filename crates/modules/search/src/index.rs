@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{AtomicTime, SteadyTime, UnixTime};
 use ochre_base::token;
 use ochre_command::Key;
 use ochre_keyspace::shard::Shard;
@@ -27,7 +27,7 @@ use crate::schema::Schema;
 use crate::source::{Fields, Source};
 
 /// The start time that marks a temporary index's timer as stopped.
-const STOPPED: i64 = i64::MIN;
+const STOPPED: SteadyTime = SteadyTime::MIN;
 /// Maximum number of vectors whose neighbours are found and not linked. They do not see each other.
 const PLANS_MAX: usize = 16;
 /// With more waiting keys than this, deletions leave tombstones.
@@ -95,7 +95,7 @@ pub(crate) enum NoCopy {
 pub(crate) struct Change {
     version: Version,
     /// See [`Source::field_expiry`].
-    field_expiry: Option<Millis>,
+    field_expiry: Option<UnixTime>,
     progress: Progress,
 }
 
@@ -131,11 +131,11 @@ pub(crate) struct Index {
     /// The last applied change has left all indexed values as they were, as EXPIRE does.
     was_last_unchanged: AtomicBool,
     /// The time of the latest query. Hash fields that have expired by then are not indexed.
-    pub(crate) fields_now: AtomicI64,
+    pub(crate) fields_now: AtomicTime<UnixTime>,
     pub(crate) gauges: Gauges,
     pub(crate) statistics: Mutex<Statistics>,
     /// The start of a temporary index's timer on the steady clock, in milliseconds.
-    idle_since_ms: AtomicI64,
+    idle_since_ms: AtomicTime<SteadyTime>,
 }
 
 /// Figures about an index that are read without its lock.
@@ -196,10 +196,10 @@ impl Index {
             plans: Mutex::default(),
             stalled: AtomicUsize::new(0),
             was_last_unchanged: AtomicBool::new(false),
-            fields_now: AtomicI64::new(0),
+            fields_now: AtomicTime::default(),
             gauges: Gauges::default(),
             statistics: Mutex::default(),
-            idle_since_ms: AtomicI64::new(STOPPED),
+            idle_since_ms: AtomicTime::new(STOPPED),
         })
     }
 
@@ -261,15 +261,14 @@ impl Index {
 
     /// Milliseconds until a temporary index expires. The timer is stopped during a scan, because
     /// queries may wait for it.
-    pub(crate) fn left_ms(&self, steady_ms: i64) -> Option<i64> {
+    pub(crate) fn left_ms(&self, steady_ms: SteadyTime) -> Option<i64> {
         let idle_max_ms = self.schema().idle_max_ms?;
         if self.is_scanning() {
             return Some(idle_max_ms.max(1));
         }
-        let idle_ms = match self.idle_since_ms.compare_exchange(STOPPED, steady_ms, SeqCst, SeqCst)
-        {
+        let idle_ms = match self.idle_since_ms.replace(STOPPED, steady_ms) {
             // The timer was stopped, and this call has started it.
-            Ok(_) => 0,
+            Ok(()) => 0,
             Err(since_ms) => (steady_ms - since_ms).max(0),
         };
         Some((idle_max_ms - idle_ms).max(0))
@@ -305,7 +304,8 @@ impl Index {
         let definition = self.definition();
         let fields = Fields::indexed(&definition.schema, &[]);
         // Expired keys count until they are deleted.
-        let source = Source::copy(shard.db(0), key, &fields, 0, self.fields_now.load(SeqCst));
+        let source =
+            Source::copy(shard.db(0), key, &fields, UnixTime::ZERO, self.fields_now.load(SeqCst));
         let claim = self.queue.claim(place, key.hash, source.as_ref().map_or(0, Source::len));
         Ok(Copied { claim: claim.ok_or(NoCopy::Taken)?, definition, source })
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::memory::Working;
 use ochre_base::token::{self, Stop};
 use ochre_command::data::Class;
@@ -455,7 +456,7 @@ impl Service for Search {
         }
     }
 
-    fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool {
+    fn has_expired(&self, steady_ms: SteadyTime, is_primary: bool) -> bool {
         let catalog = self.catalog();
         // A replica does not see the queries on its primary. Its timers begin at its promotion.
         if !is_primary {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::hash::hash;
 use ochre_base::num::parse_f64;
 use ochre_base::token;
@@ -21,9 +21,9 @@ use crate::value::{Matches, Value};
 #[derive(Debug)]
 pub(crate) struct Source {
     content: Content,
-    pub(crate) expiry: Option<Millis>,
+    pub(crate) expiry: Option<UnixTime>,
     /// No field of the copy expires before this time. `None` if none has a TTL.
-    pub(crate) field_expiry: Option<Millis>,
+    pub(crate) field_expiry: Option<UnixTime>,
     /// A field of the hash has a TTL, or has expired and is not deleted yet.
     pub(crate) has_field_ttls: bool,
 }
@@ -77,8 +77,8 @@ impl Source {
         db: &Db,
         key: Key<'_>,
         wanted: &Fields<'_>,
-        now: Millis,
-        fields_now: Millis,
+        now: UnixTime,
+        fields_now: UnixTime,
     ) -> Option<Self> {
         let entry = db.entry(db.find(key)?);
         if !entry.is_live(now) {
@@ -97,7 +97,7 @@ impl Source {
         }
 
         let view = stored.hash()?;
-        let now = fields_now as u64;
+        let now = fields_now.as_millis() as u64;
         let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
         let named = |name: &&[u8]| Some((Box::from(*name), copy(view.value(name, now)?)));
         let fields = match &wanted.names {
@@ -110,7 +110,7 @@ impl Source {
             Some(at) if at < now => view.iter(now).filter_map(|field| field.expire_at_ms).min(),
             earliest => earliest,
         };
-        let field_expiry = field_expiry.map(|at| at as Millis);
+        let field_expiry = field_expiry.map(|at| UnixTime::from_millis(at as i64));
 
         (view.live_len(now) > 0).then_some(Self {
             content: Content::Hash(fields),

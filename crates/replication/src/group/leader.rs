@@ -57,8 +57,8 @@ impl Leader {
             membership_offset: first_offset,
             membership_at: now,
             commit_offset: 0,
-            lease_until: BootTime::LONG_AGO,
-            granted_until: BootTime::LONG_AGO,
+            lease_until: BootTime::MIN,
+            granted_until: BootTime::MIN,
             promotion_offset: first_offset,
             promotion_offset_at: now,
             match_offsets: BTreeMap::new(),
@@ -99,11 +99,11 @@ impl Leader {
         let granted_at = membership.quorum_value(|member| {
             if self.is_stalled(member.id, now - stall_ms) {
                 // Without a quorum that makes progress, writes could only end with an unknown outcome.
-                BootTime::LONG_AGO
+                BootTime::MIN
             } else if member.id == me {
                 now
             } else {
-                self.heartbeats.get(&member.id).copied().unwrap_or(BootTime::LONG_AGO)
+                self.heartbeats.get(&member.id).copied().unwrap_or(BootTime::MIN)
             }
         });
 
@@ -344,7 +344,7 @@ impl Machine {
         }
         self.me.is_unclean &= self.me.acknowledged.term < leader.term;
         leader.lease_until = leader.granted_until;
-        plant!(NoLease, leader.lease_until = BootTime::FAR_FUTURE);
+        plant!(NoLease, leader.lease_until = BootTime::MAX);
 
         // A learner's target moves in steps, so that it can be reached under constant writes.
         if now - leader.promotion_offset_at >= LAG_MS {
@@ -363,7 +363,7 @@ impl Machine {
         if id == self.me.id {
             return self.facts.now;
         }
-        leader.heartbeats.get(&id).copied().unwrap_or(BootTime::LONG_AGO)
+        leader.heartbeats.get(&id).copied().unwrap_or(BootTime::MIN)
     }
 
     /// Whether a member is silent, and a node without a place in any group has its address.
@@ -441,7 +441,7 @@ impl Machine {
 
         let supported_at = |member: &Member| {
             if self.has_failed(leader, member, now) {
-                BootTime::LONG_AGO
+                BootTime::MIN
             } else {
                 self.supported_at(leader, member.id)
             }

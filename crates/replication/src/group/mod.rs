@@ -187,8 +187,8 @@ impl Machine {
             peers: BTreeMap::new(),
             served_at: BootTime::default(),
             reached_quorum_at: BootTime::default(),
-            deposed_at: BootTime::LONG_AGO,
-            outdated_at: BootTime::LONG_AGO,
+            deposed_at: BootTime::MIN,
+            outdated_at: BootTime::MIN,
             version: 0,
             log_lines: Vec::new(),
             checked: None,
@@ -216,7 +216,7 @@ impl Machine {
         let is_follower = matches!(self.role, Role::Follower);
         if should_lead && is_follower {
             self.served_at = self.facts.now;
-            self.reached_quorum_at = BootTime::LONG_AGO;
+            self.reached_quorum_at = BootTime::MIN;
             self.become_candidate(0);
         } else if !should_lead && !is_follower {
             self.role = Role::Follower;

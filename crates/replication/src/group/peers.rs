@@ -61,8 +61,8 @@ impl Default for Peer {
     fn default() -> Self {
         Self {
             status: None,
-            answered_at: BootTime::LONG_AGO,
-            followed_at: BootTime::LONG_AGO,
+            answered_at: BootTime::MIN,
+            followed_at: BootTime::MIN,
             has_our_writes: false,
             duplicate: None,
             clone: None,
@@ -210,7 +210,7 @@ impl Machine {
         if id == self.me.id {
             return self.facts.now;
         }
-        self.peer_of(id).map_or(BootTime::LONG_AGO, |peer| peer.answered_at)
+        self.peer_of(id).map_or(BootTime::MIN, |peer| peer.answered_at)
     }
 
     /// Whether a node has answered this primary within `sync-timeout`.
@@ -296,7 +296,7 @@ impl Machine {
     /// down, so that the sentinels or the cluster choose another one (rule 20).
     pub fn is_cut_off(&self) -> bool {
         // A new primary that reaches nobody was the wrong choice, and the group is already down.
-        let timeout_ms = if self.reached_quorum_at == BootTime::LONG_AGO {
+        let timeout_ms = if self.reached_quorum_at == BootTime::MIN {
             SILENT_MS
         } else {
             self.config.timeout_ms.max(SILENT_MS)

@@ -26,6 +26,7 @@
 //! Limits: a line of an answer has at most [`LINE_MAX`] bytes. Failure: [`Failure`], after which
 //! the connection is to be closed; the caller keeps the replication ID and offset.
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::num::parse_u64;
 use ochre_resp::push_command;
 
@@ -231,17 +232,17 @@ pub struct Received {
 pub struct Link {
     handshake: ReplicaHandshake,
     phase: Phase,
-    last_input_ms: i64,
+    last_input_ms: SteadyTime,
     /// Bytes that the last call has left unconsumed. When they are passed again, they do not count
     /// as activity of the primary.
     held: usize,
-    acked_ms: i64,
+    acked_ms: SteadyTime,
     /// The content of the last acknowledgement.
     acked: Progress,
     grant: Option<PsyncGrant>,
     budget: Option<Budget>,
     /// Time of the last keepalive newline.
-    newline_ms: i64,
+    newline_ms: SteadyTime,
 }
 
 fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
@@ -250,7 +251,7 @@ fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
 
 impl Link {
     /// Starts the handshake on a new connection, appending PING to `out`.
-    pub fn connected(handshake: ReplicaHandshake, now_ms: i64, out: &mut Vec<u8>) -> Self {
+    pub fn connected(handshake: ReplicaHandshake, now_ms: SteadyTime, out: &mut Vec<u8>) -> Self {
         request(out, &[b"PING"]);
         Self {
             handshake,
@@ -266,7 +267,7 @@ impl Link {
     }
 
     /// Time of the last input from the primary.
-    pub fn last_input_ms(&self) -> i64 {
+    pub fn last_input_ms(&self) -> SteadyTime {
         self.last_input_ms
     }
 
@@ -281,7 +282,7 @@ impl Link {
     }
 
     /// Restarts the timeout, because input has arrived that [`Link::receive`] has not seen yet.
-    pub fn note_input(&mut self, now_ms: i64) {
+    pub fn note_input(&mut self, now_ms: SteadyTime) {
         self.last_input_ms = now_ms;
     }
 
@@ -294,7 +295,7 @@ impl Link {
     pub fn receive(
         &mut self,
         bytes: &[u8],
-        now_ms: i64,
+        now_ms: SteadyTime,
         out: &mut Vec<u8>,
     ) -> Result<Received, Failure> {
         if bytes.is_empty() {
@@ -513,7 +514,7 @@ impl Link {
 
     /// Switches to streaming after the RDB is loaded. Sends an ACK, which a diskless
     /// primary awaits and others tolerate.
-    pub fn loaded(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
+    pub fn loaded(&mut self, progress: Progress, now_ms: SteadyTime, out: &mut Vec<u8>) {
         if let Phase::Loading { .. } = self.phase {
             self.phase = Phase::Streaming;
             self.last_input_ms = now_ms;
@@ -522,7 +523,7 @@ impl Link {
     }
 
     /// Sends REPLCONF ACK with the replica's offsets.
-    pub fn acknowledge(&mut self, progress: Progress, now_ms: i64, out: &mut Vec<u8>) {
+    pub fn acknowledge(&mut self, progress: Progress, now_ms: SteadyTime, out: &mut Vec<u8>) {
         if !self.is_streaming() {
             return;
         }
@@ -550,7 +551,7 @@ impl Link {
     pub fn tick(
         &mut self,
         progress: Progress,
-        now_ms: i64,
+        now_ms: SteadyTime,
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let loads = matches!(self.phase, Phase::Loading { .. });

@@ -27,19 +27,20 @@ struct Outcome {
 /// Feeds `pieces` to a link in order. A complete snapshot counts as loaded at offset 100.
 fn run_handshake(handshake: &ReplicaHandshake, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
     let mut sent = Vec::new();
-    let mut link = Link::connected(handshake.clone(), 0, &mut sent);
+    let mut link = Link::connected(handshake.clone(), SteadyTime::ZERO, &mut sent);
     let mut held = Vec::new();
     let mut outcome = Outcome::default();
     for piece in pieces {
         held.extend_from_slice(piece);
         loop {
-            let Received { consumed, event } = link.receive(&held, 1, &mut sent)?;
+            let Received { consumed, event } =
+                link.receive(&held, SteadyTime::from_millis(1), &mut sent)?;
             let stop = consumed == 0 && event.is_none();
             match event {
                 Some(Event::Payload { bytes, is_last }) => {
                     outcome.payload.extend_from_slice(&held[..bytes]);
                     if is_last {
-                        link.loaded(progress(100, None), 2, &mut sent);
+                        link.loaded(progress(100, None), SteadyTime::from_millis(2), &mut sent);
                     }
                 }
                 Some(Event::Stream) => outcome.stream.extend_from_slice(&held[..consumed]),
@@ -178,26 +179,26 @@ fn a_protocol_violation_ends_the_link() {
 fn the_link_acknowledges_each_second_and_times_out_in_silence() {
     let mut out = Vec::new();
     let handshake = ReplicaHandshake { resume: Some((id('a'), 7)), ..plain_handshake() };
-    let mut link = Link::connected(handshake, 0, &mut out);
+    let mut link = Link::connected(handshake, SteadyTime::ZERO, &mut out);
     let mut bytes: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+CONTINUE\r\n";
     while !bytes.is_empty() {
-        let consumed = link.receive(bytes, 10, &mut out).unwrap().consumed;
+        let consumed = link.receive(bytes, SteadyTime::from_millis(10), &mut out).unwrap().consumed;
         bytes = &bytes[consumed..];
     }
     out.clear();
-    link.tick(progress(7, None), 500, &mut out).unwrap();
+    link.tick(progress(7, None), SteadyTime::from_millis(500), &mut out).unwrap();
     assert!(out.is_empty());
-    link.tick(progress(7, Some(5)), 1000, &mut out).unwrap();
+    link.tick(progress(7, Some(5)), SteadyTime::from_millis(1000), &mut out).unwrap();
     let text = String::from_utf8_lossy(&out).replace("\r\n", " ");
     assert_eq!(text, "*5 $8 REPLCONF $3 ACK $1 7 $4 FACK $1 5 ");
-    assert_eq!(link.tick(progress(7, None), 60_010, &mut out), Ok(()));
+    assert_eq!(link.tick(progress(7, None), SteadyTime::from_millis(60_010), &mut out), Ok(()));
     assert_eq!(
-        link.tick(progress(7, None), 60_011, &mut out),
+        link.tick(progress(7, None), SteadyTime::from_millis(60_011), &mut out),
         Err(Failure::TimedOut(Wait::Stream))
     );
-    let mut link = Link::connected(plain_handshake(), 0, &mut out);
+    let mut link = Link::connected(plain_handshake(), SteadyTime::ZERO, &mut out);
     assert_eq!(
-        link.tick(progress(0, None), 60_001, &mut out),
+        link.tick(progress(0, None), SteadyTime::from_millis(60_001), &mut out),
         Err(Failure::TimedOut(Wait::Answer))
     );
 }
@@ -208,12 +209,15 @@ fn the_link_times_out_if_the_primary_stalls_after_any_byte() {
     let whole = format!("{greeting}$EOF:{}\r\n{}", id('b'), "x".repeat(100));
     for end in 0..whole.len() {
         let mut out = Vec::new();
-        let mut link = Link::connected(plain_handshake(), 0, &mut out);
+        let mut link = Link::connected(plain_handshake(), SteadyTime::ZERO, &mut out);
         let mut bytes = &whole.as_bytes()[..end];
         for now_ms in (0..70_000).step_by(100) {
-            bytes = &bytes[link.receive(bytes, now_ms, &mut out).unwrap().consumed..];
+            bytes = &bytes[link
+                .receive(bytes, SteadyTime::from_millis(now_ms), &mut out)
+                .unwrap()
+                .consumed..];
         }
-        let outcome = link.tick(progress(0, None), 70_000, &mut out);
+        let outcome = link.tick(progress(0, None), SteadyTime::from_millis(70_000), &mut out);
         assert!(matches!(outcome, Err(Failure::TimedOut(_))), "after {end} bytes");
     }
 }

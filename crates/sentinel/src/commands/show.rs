@@ -1,6 +1,6 @@
 //! SENTINEL's reports: instance fields, scripts and cached INFO.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, MonoTime};
 use ochre_resp::Reply;
 
 use super::text;
@@ -157,7 +157,7 @@ impl Sentinel {
         fields.put("link-refcount", link.map_or(1, |link| link.users));
     }
 
-    fn times(&self, fields: &mut Fields, node: &Node, odown: Option<Millis>, down_after: Millis) {
+    fn times(&self, fields: &mut Fields, node: &Node, odown: Option<MonoTime>, down_after: Millis) {
         let now = self.core.now;
         if let Some(link) = self.core.links.get(&node.link) {
             fields.put("last-ping-sent", link.unanswered_since.map_or(0, |since| now - since));

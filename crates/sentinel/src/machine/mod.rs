@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::{Millis, MonoTime, Now};
 use ochre_base::rng::Rng;
 use ochre_base::trace::{self, Trace};
 use ochre_resp::parse::Value;
@@ -81,7 +81,7 @@ pub struct Simulated {
 
 /// Sentinel state shared by all monitored primaries.
 pub(crate) struct Core {
-    pub(crate) now: Millis,
+    pub(crate) now: MonoTime,
     pub(crate) rng: Rng,
     pub(crate) host: Box<dyn Host>,
     pub(crate) globals: Globals,
@@ -95,7 +95,7 @@ pub(crate) struct Core {
     checked_epoch: u64,
     pub(crate) scripts: Scripts,
     pub(crate) simulated: Simulated,
-    pub(crate) tilt_since: Option<Millis>,
+    pub(crate) tilt_since: Option<MonoTime>,
     last_tick: Option<Now>,
     pub(crate) out: Vec<Output>,
     /// The state must be persisted at the next tick.
@@ -423,15 +423,11 @@ impl std::fmt::Debug for Sentinel {
     }
 }
 
-fn millis(now: &Now) -> Millis {
-    (now.mono_us / 1000) as Millis
-}
-
 impl Sentinel {
     /// Creates a sentinel with no monitored primaries. `globals.myid` must be set.
     pub fn new(globals: Globals, host: Box<dyn Host>, seed: u64, now: Now) -> Self {
         let core = Core {
-            now: millis(&now),
+            now: now.mono_ms(),
             rng: Rng::new(seed),
             host,
             globals,
@@ -513,7 +509,7 @@ impl Sentinel {
 
     /// Updates the clock before a command, without running timers.
     pub fn at(&mut self, now: Now) {
-        self.core.now = millis(&now).max(self.core.now);
+        self.core.now = now.mono_ms().max(self.core.now);
     }
 
     /// Emits the startup event for each monitored primary.

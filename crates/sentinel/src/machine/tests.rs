@@ -1,6 +1,6 @@
 //! Tests of individual decisions. The simulator tests complete histories.
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
 use ochre_resp::{Protocol, Reply};
 
 use crate::addr::NoNames;
@@ -16,7 +16,12 @@ const FILE: &str = "monitor m 10.0.0.1 6379 2\ndown-after-milliseconds m 1000\n\
 
 fn now(ms: u64) -> Now {
     let ms = 1_000_000 + ms;
-    Now { unix_ms: ms as i64, steady_ms: ms as i64, unix_us: ms * 1000, mono_us: ms * 1000 }
+    Now {
+        unix_ms: UnixTime::from_millis(ms as i64),
+        steady_ms: SteadyTime::from_millis(ms as i64),
+        unix_us: ms * 1000,
+        ticks: Ticks::from_nanos(ms * 1_000_000),
+    }
 }
 
 /// Creates a configured sentinel with all links open.

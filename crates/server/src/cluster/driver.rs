@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use ochre_base::clock::MonoTime;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::handle::{ReplyCallback, Request};
 use ochre_cluster::{Handle, Input, Level, LinkId, Machine, Output, Server, View};
@@ -154,13 +155,13 @@ impl Driver {
         Ok(())
     }
 
-    fn now_ms(&self) -> i64 {
-        (self.parts.clock.now().mono_us / 1000) as i64
+    fn now_ms(&self) -> MonoTime {
+        self.parts.clock.now().mono_ms()
     }
 
     fn run(&mut self) -> io::Error {
         let mut events = Events::with_capacity(1024);
-        let mut next_tick = 0;
+        let mut next_tick = MonoTime::ZERO;
         loop {
             let wait = (next_tick - self.now_ms()).clamp(0, TICK) as u64;
             match self.poll.poll(&mut events, Some(Duration::from_millis(wait))) {

@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ochre_base::clock::MonoTime;
 use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
 use ochre_os::poll::{Registry, Token};
@@ -33,7 +34,7 @@ pub(super) struct Link {
     socket: Socket,
     phase: Phase,
     /// Creation time, in milliseconds since process start.
-    pub(super) began_ms: i64,
+    pub(super) began_ms: MonoTime,
     queue: VecDeque<Arc<[u8]>>,
     /// Bytes of the first queued message that have been sent.
     sent: usize,
@@ -44,7 +45,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    fn new(socket: Socket, phase: Phase, now_ms: i64) -> Self {
+    fn new(socket: Socket, phase: Phase, now_ms: MonoTime) -> Self {
         Self {
             socket,
             phase,
@@ -62,7 +63,7 @@ impl Link {
         port: u16,
         source: Option<&str>,
         connector: Option<&Connector>,
-        now_ms: i64,
+        now_ms: MonoTime,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
         let stream = ochre_os::net::Socket::begin_connect(SocketAddr::new(ip, port), source)?;
@@ -74,7 +75,7 @@ impl Link {
     }
 
     /// Creates a link from an accepted socket.
-    pub(super) fn accepted(socket: Socket, now_ms: i64) -> Self {
+    pub(super) fn accepted(socket: Socket, now_ms: MonoTime) -> Self {
         Self::new(socket, Phase::Handshaking, now_ms)
     }
 

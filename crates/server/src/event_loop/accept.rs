@@ -359,7 +359,7 @@ fn client_info(
     addr: String,
     laddr: String,
 ) -> ClientInfo {
-    let now = worker.now.steady_ms / 1000;
+    let now = worker.now.steady_ms.seconds();
     let id = engine.clients.next_id();
     ClientInfo {
         id,

@@ -15,6 +15,8 @@
 
 use std::collections::VecDeque;
 
+use ochre_base::clock::Ticks;
+
 /// The shortest time that a sample covers, in nanoseconds.
 pub(super) const WINDOW_NS: u64 = 10_000_000;
 /// The time between two decisions to merge or undo, in nanoseconds.
@@ -119,11 +121,11 @@ struct ActiveLoop {
     load: f64,
     throughput: f64,
     /// The time of the last transfer to this loop. An older sample does not show that load.
-    received_ns: u64,
+    received_ns: Ticks,
     /// The service of the whole server before a split activated this loop.
     before: Option<Service>,
     /// The time of that split.
-    activated_ns: u64,
+    activated_ns: Ticks,
 }
 
 /// The state behind the three rules.
@@ -134,12 +136,12 @@ pub(crate) struct Balancer {
     loops: Vec<ActiveLoop>,
     /// The sum of all samples since `period_began_ns`.
     period: Sample,
-    period_began_ns: u64,
+    period_began_ns: Ticks,
     /// The total loads of the last periods since the last split.
     history: VecDeque<f64>,
     delay_ns: u64,
     /// No loop is activated before this time.
-    next_split_ns: u64,
+    next_split_ns: Ticks,
 }
 
 impl Balancer {
@@ -149,10 +151,10 @@ impl Balancer {
             loops_max,
             loops: vec![ActiveLoop::default()],
             period: Sample::default(),
-            period_began_ns: 0,
+            period_began_ns: Ticks::ZERO,
             history: VecDeque::new(),
             delay_ns: DELAY_MIN_NS,
-            next_split_ns: 0,
+            next_split_ns: Ticks::ZERO,
         }
     }
 
@@ -179,7 +181,7 @@ impl Balancer {
         &mut self,
         index: usize,
         sample: &Sample,
-        now_ns: u64,
+        now_ns: Ticks,
     ) -> Option<Transfer> {
         self.period.add(sample);
         if now_ns >= self.period_began_ns + PERIOD_NS {
@@ -201,7 +203,7 @@ impl Balancer {
         (0..self.active()).min_by(by_load).unwrap_or(0)
     }
 
-    fn split(&mut self, from: usize, sample: &Sample, now_ns: u64) -> Option<Transfer> {
+    fn split(&mut self, from: usize, sample: &Sample, now_ns: Ticks) -> Option<Transfer> {
         let load = self.loops[from].load;
         let mut to = self.idlest();
         let amount =
@@ -223,13 +225,13 @@ impl Balancer {
         Some(Transfer { to, share: moved / load })
     }
 
-    fn may_activate(&self, sample: &Sample, now_ns: u64) -> bool {
+    fn may_activate(&self, sample: &Sample, now_ns: Ticks) -> bool {
         // Under contention, each split must prove itself before the next.
         let is_on_trial = self.active() > 1 && sample.is_contended() && self.history.is_empty();
         self.active() < self.loops_max && now_ns >= self.next_split_ns && !is_on_trial
     }
 
-    fn activate(&mut self, sample: &Sample, now_ns: u64) {
+    fn activate(&mut self, sample: &Sample, now_ns: Ticks) {
         // The burst may have begun within the window. So this is the throughput at full load.
         let measured: f64 = self.loops.iter().map(|it| it.throughput).sum();
         let throughput = measured / ratio(sample.cpu_ns, sample.length_ns).min(1.0);
@@ -241,7 +243,7 @@ impl Balancer {
         self.history.clear();
     }
 
-    fn end_period(&mut self, now_ns: u64) {
+    fn end_period(&mut self, now_ns: Ticks) {
         let mut period = std::mem::take(&mut self.period);
         period.length_ns = now_ns - self.period_began_ns;
         self.period_began_ns = now_ns;
@@ -259,7 +261,7 @@ impl Balancer {
         }
     }
 
-    fn undo(&mut self, now_ns: u64) {
+    fn undo(&mut self, now_ns: Ticks) {
         let Some(last) = self.loops.pop() else { return };
 
         if now_ns > last.activated_ns + PERIODS as u64 * PERIOD_NS {
@@ -289,7 +291,7 @@ impl Balancer {
         // The load that has made a split useless is over.
         if load < LOW / 2.0 {
             self.delay_ns = DELAY_MIN_NS;
-            self.next_split_ns = 0;
+            self.next_split_ns = Ticks::ZERO;
         }
     }
 }
@@ -321,7 +323,7 @@ mod tests {
         balancer: Balancer,
         /// Each loop's share of the demand.
         shares: Vec<f64>,
-        now_ns: u64,
+        now_ns: Ticks,
         rng: Rng,
         /// Only one loop at a time can work, and the others spin.
         has_hot_key: bool,
@@ -334,7 +336,7 @@ mod tests {
             Self {
                 balancer: Balancer::new(loops),
                 shares,
-                now_ns: 0,
+                now_ns: Ticks::ZERO,
                 rng: Rng::new(1),
                 has_hot_key: false,
             }
@@ -346,7 +348,7 @@ mod tests {
         }
 
         fn window(&mut self, demand: f64) -> usize {
-            self.now_ns += WINDOW_NS;
+            self.now_ns = self.now_ns + WINDOW_NS;
             let active = self.balancer.active();
 
             for (index, share) in self.shares.clone().into_iter().enumerate().take(active) {
@@ -418,7 +420,7 @@ mod tests {
     fn neither_a_lone_connection_nor_spinning_activates_a_loop() {
         let busy = Sample { length_ns: WINDOW_NS, cpu_ns: WINDOW_NS, ..Sample::default() };
         for sample in [busy, Sample { has_queue: true, spin_ns: WINDOW_NS / 2, ..busy }] {
-            assert_eq!(Balancer::new(8).report(0, &sample, WINDOW_NS), None);
+            assert_eq!(Balancer::new(8).report(0, &sample, Ticks::from_nanos(WINDOW_NS)), None);
         }
     }
 
@@ -430,7 +432,7 @@ mod tests {
             balancer.report(
                 0,
                 &Sample { has_queue: true, fixed_share: 0.99, ..busy },
-                window * WINDOW_NS,
+                Ticks::from_nanos(window * WINDOW_NS),
             );
         }
         assert_eq!((balancer.active(), balancer.place()), (2, 1));

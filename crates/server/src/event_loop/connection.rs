@@ -17,6 +17,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::memory::{self, Incoming, Uncounted, occupied};
 use ochre_base::pool;
 use ochre_engine::engine::Engine;
@@ -79,7 +80,7 @@ pub(crate) struct Connection {
     /// The connection is in the event loop's list of paused clients.
     pub(crate) is_listed_as_paused: bool,
     /// The steady time since which every turn has ended in a wait. A retry does not reset it.
-    pub(crate) delayed_since_ms: Option<i64>,
+    pub(crate) delayed_since_ms: Option<SteadyTime>,
     /// The connection is in the event loop's list of held output.
     pub(crate) is_listed_as_held: bool,
     /// The peer has closed its side; read the socket to EOF.
@@ -87,7 +88,7 @@ pub(crate) struct Connection {
     /// A write has failed. The connection is closed once its input has run.
     pub(crate) cannot_write: bool,
     /// TLS handshake deadline in steady milliseconds; `None` once the handshake is done.
-    pub(crate) handshake_until: Option<i64>,
+    pub(crate) handshake_until: Option<SteadyTime>,
     /// Steady second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
@@ -102,7 +103,7 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 struct Starvation {
     /// The start of the wait, in steady milliseconds.
-    since_ms: i64,
+    since_ms: SteadyTime,
     /// The size of the buffer that it waits for.
     bytes: usize,
 }
@@ -262,7 +263,7 @@ impl Connection {
             traffic.net_in += bytes as u64;
             let info = &self.session.info;
             ClientInfo::add(&info.net_in, bytes as u64);
-            info.last_seen.store(worker.now.steady_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms.seconds(), Ordering::Relaxed);
             if let Some(state) = &self.session.replica {
                 // A replica that is loading an RDB sends only newlines.
                 state.replica.acknowledged_ms.store(worker.now.steady_ms, Ordering::Relaxed);

@@ -17,6 +17,7 @@
 
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_base::memory;
 use ochre_base::pacer::{Pace, Pacer};
 use ochre_config::defrag::DefragSettings;
@@ -61,15 +62,15 @@ const PURGE_INTERVAL_NS: u64 = 1_000_000_000;
 pub(crate) struct Defragmenter {
     slabs: Option<Slabs>,
     survey: Survey,
-    survey_due_ns: u64,
+    survey_due_ns: Ticks,
     pass: Option<Pass>,
     last_pass: Option<LastPass>,
     /// Gives the time of the next step of a pass.
     pacer: Pacer,
     /// Time of the next check of resident memory. `poll_interval_ns` is the interval between checks.
-    poll_due_ns: u64,
+    poll_due_ns: Ticks,
     poll_interval_ns: u64,
-    purge_due_ns: u64,
+    purge_due_ns: Ticks,
     /// Resident bytes when the last pass became urgent.
     urgent_from: usize,
     /// Resident memory has grown during an urgent pass.
@@ -96,19 +97,19 @@ struct Pass {
     is_urgent: bool,
     /// Highest waste seen during the pass, in bytes.
     waste: usize,
-    began_ns: u64,
+    began_ns: Ticks,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct LastPass {
     /// Highest waste seen during the pass, in bytes.
     waste: usize,
-    ended_ns: u64,
+    ended_ns: Ticks,
 }
 
 impl LastPass {
     /// Whether the pass was recent and failed to reduce the waste.
-    fn was_futile(self, waste: usize, now_ns: u64) -> bool {
+    fn was_futile(self, waste: usize, now_ns: Ticks) -> bool {
         waste.abs_diff(self.waste) < self.waste / 8 && now_ns < self.ended_ns + RETRY_NS
     }
 }
@@ -119,12 +120,12 @@ impl Defragmenter {
         Self {
             slabs,
             survey: Survey::default(),
-            survey_due_ns: 0,
+            survey_due_ns: Ticks::ZERO,
             pass: None,
             last_pass: None,
             pacer: Pacer::default(),
-            poll_due_ns: 0,
-            purge_due_ns: 0,
+            poll_due_ns: Ticks::ZERO,
+            purge_due_ns: Ticks::ZERO,
             poll_interval_ns: POLL_INTERVAL_NS,
             urgent_from: 0,
             is_outrun: false,
@@ -138,10 +139,10 @@ impl Defragmenter {
         engine: &Engine,
         runtime: &RuntimeConfig,
         clock: &Clock,
-        began_ns: u64,
-    ) -> u64 {
+        began_ns: Ticks,
+    ) -> Ticks {
         if self.slabs.is_none() {
-            return u64::MAX;
+            return Ticks::MAX;
         }
 
         let settings = &runtime.settings.defrag;
@@ -163,7 +164,7 @@ impl Defragmenter {
     }
 
     /// Measures resident memory, and switches urgent defragmentation on or off.
-    fn poll(&mut self, maxmemory: usize, may_pass: bool, now_ns: u64) {
+    fn poll(&mut self, maxmemory: usize, may_pass: bool, now_ns: Ticks) {
         let is_due = now_ns >= self.purge_due_ns && maxmemory <= SMALL_CACHE;
         if is_due && memory::counted() >= maxmemory - maxmemory / 16 {
             self.purge_due_ns = now_ns + PURGE_INTERVAL_NS;
@@ -200,7 +201,7 @@ impl Defragmenter {
     }
 
     /// Time of the next step of a pass; `None` if no pass is running. The survey needs no wake-up.
-    pub(crate) fn step_due_ns(&self) -> Option<u64> {
+    pub(crate) fn step_due_ns(&self) -> Option<Ticks> {
         self.pass.as_ref().map(|_| self.pacer.resumes_ns())
     }
 
@@ -221,7 +222,7 @@ impl Defragmenter {
         }
     }
 
-    fn consider_pass(&mut self, survey: &Survey, settings: &DefragSettings, now_ns: u64) {
+    fn consider_pass(&mut self, survey: &Survey, settings: &DefragSettings, now_ns: Ticks) {
         // Without the counting allocator, only the arenas' size is known.
         let used = memory::used().max(survey.arenas);
         let mut waste = survey.waste;
@@ -235,7 +236,7 @@ impl Defragmenter {
     }
 
     /// Starts a pass, or gives the current one more time if the waste has grown since its start.
-    fn plan(&mut self, waste: usize, effort: Option<u64>, now_ns: u64) {
+    fn plan(&mut self, waste: usize, effort: Option<u64>, now_ns: Ticks) {
         self.last_pass.take_if(|last| !last.was_futile(waste, now_ns));
         let Some(percent) = effort else { return };
         if let Some(pass) = &mut self.pass {
@@ -253,7 +254,7 @@ impl Defragmenter {
         engine: &Engine,
         settings: &DefragSettings,
         clock: &Clock,
-        now_ns: u64,
+        now_ns: Ticks,
     ) -> bool {
         let Some(pass) = &mut self.pass else { return false };
         let is_late = || clock.ticks_ns() >= now_ns + STEP_NS;
@@ -265,7 +266,7 @@ impl Defragmenter {
         let burst = Duration::from_nanos((settings.cycle_us * 1000).max(STEP_NS));
         let pace = Pace { percent, burst, longest_rest: burst * 100 / percent as u32 };
         let ended_ns = clock.ticks_ns();
-        self.pacer.charge(pace, Duration::from_nanos(ended_ns.saturating_sub(now_ns)), ended_ns);
+        self.pacer.charge(pace, Duration::from_nanos(ended_ns - now_ns), ended_ns);
 
         let mut stats = engine.stats(0);
         stats.defrag.hits += step.counts.hits;
@@ -273,7 +274,7 @@ impl Defragmenter {
         stats.defrag.key_hits += step.counts.key_hits;
         stats.defrag.key_misses += step.counts.key_misses;
         stats.defrag.running_percent = percent;
-        stats.defrag.current_ms = now_ns.saturating_sub(pass.began_ns) / 1_000_000;
+        stats.defrag.current_ms = (now_ns - pass.began_ns) / 1_000_000;
         drop(stats);
         match outcome {
             Some(Defragged::Done) => self.end_pass(engine, now_ns),
@@ -284,7 +285,7 @@ impl Defragmenter {
         outcome == Some(Defragged::Paused)
     }
 
-    fn end_pass(&mut self, engine: &Engine, now_ns: u64) {
+    fn end_pass(&mut self, engine: &Engine, now_ns: Ticks) {
         let Some(pass) = self.pass.take() else { return };
         self.last_pass = Some(LastPass { waste: pass.waste, ended_ns: now_ns });
         let stats = &mut engine.stats(0).defrag;
@@ -396,7 +397,7 @@ mod tests {
     fn the_effort_of_a_pass_rises_with_the_waste_and_never_falls() {
         let mut task = Defragmenter::new();
         let percents = [None, Some(1), Some(25), Some(3), None].map(|effort| {
-            task.plan(1000, effort, 0);
+            task.plan(1000, effort, Ticks::ZERO);
             task.pass.as_ref().map(|pass| pass.percent)
         });
         assert_eq!(percents, [None, Some(1), Some(25), Some(25), Some(25)]);
@@ -404,9 +405,12 @@ mod tests {
 
     #[test]
     fn unchanged_waste_delays_the_next_pass() {
-        let last = LastPass { waste: 1000, ended_ns: 0 };
-        assert!(last.was_futile(950, 1));
-        assert!(!last.was_futile(500, 1) && !last.was_futile(1500, 1));
-        assert!(!last.was_futile(950, RETRY_NS));
+        let last = LastPass { waste: 1000, ended_ns: Ticks::ZERO };
+        assert!(last.was_futile(950, Ticks::from_nanos(1)));
+        assert!(
+            !last.was_futile(500, Ticks::from_nanos(1))
+                && !last.was_futile(1500, Ticks::from_nanos(1))
+        );
+        assert!(!last.was_futile(950, Ticks::from_nanos(RETRY_NS)));
     }
 }

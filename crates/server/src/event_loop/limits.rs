@@ -21,6 +21,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::pool;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
@@ -51,7 +52,7 @@ pub(super) struct MemoryWatch {
     sum: i64,
     /// The total at the last check, or its minimum since.
     checked_total: i64,
-    checked_ms: i64,
+    checked_ms: SteadyTime,
 }
 
 impl MemoryWatch {
@@ -107,7 +108,7 @@ impl EventLoop {
         let pending = connection.output.pending() as u64;
         let unsent = connection.unsent_bytes(self.engine);
         connection.session.info.output_bytes.store(unsent, Ordering::Relaxed);
-        let now = self.worker.now.steady_ms / 1000;
+        let now = self.worker.now.steady_ms.seconds();
         let over = is_over(&limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
@@ -243,7 +244,7 @@ impl EventLoop {
     /// Once a second: closes clients that have been idle for too long or do not read, frees the
     /// spare buffers of idle ones, and brings sizes up to date for CLIENT LIST.
     pub(super) fn inspect_clients(&mut self) {
-        let now = self.worker.now.steady_ms / 1000;
+        let now = self.worker.now.steady_ms.seconds();
         let timeout = self.worker.runtime.settings.timeout_s as i64;
         for index in self.io.connections.indices() {
             let Some(connection) = self.io.connections.here(index) else { continue };

@@ -6,6 +6,7 @@
 //!
 //! Lock: the balancer's mutex comes before the mailboxes.
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::lock_waits;
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
@@ -50,11 +51,11 @@ impl Policy {
 pub(super) struct Meter {
     policy: Policy,
     sample: Sample,
-    began_ns: u64,
+    began_ns: Ticks,
     /// The requests of the window: the connection's index, and its busy time in nanoseconds.
     requests: Vec<(usize, u64)>,
     /// The end of the last request, or else the start of the iteration.
-    pub(super) lap_ns: u64,
+    pub(super) lap_ns: Ticks,
     /// The loop's totals when the window began: commands, held-up ones, and their microseconds.
     totals: [u64; 3],
     pub(super) is_dormant: bool,
@@ -97,7 +98,7 @@ impl EventLoop {
     pub(super) fn count_request(&mut self, index: usize) {
         let now_ns = self.shared.clock.ticks_ns();
         let meter = &mut self.io.meter;
-        meter.requests.push((index, now_ns.saturating_sub(meter.lap_ns)));
+        meter.requests.push((index, (now_ns - meter.lap_ns)));
         meter.lap_ns = now_ns;
     }
 
@@ -110,7 +111,7 @@ impl EventLoop {
         let connections = &self.io.connections;
         if let Some(index) = connections.away().last().and_then(|it| connections.index_of(*it)) {
             self.count_request(index);
-            self.io.meter.sample.cpu_ns += self.io.meter.lap_ns.saturating_sub(began_ns);
+            self.io.meter.sample.cpu_ns += self.io.meter.lap_ns - began_ns;
         }
     }
 
@@ -135,7 +136,7 @@ impl EventLoop {
     }
 
     /// Adds an iteration that has lasted from `began_ns` to `now_ns` to the statistics and to the load.
-    pub(super) fn end_iteration(&mut self, began_ns: u64, now_ns: u64) {
+    pub(super) fn end_iteration(&mut self, began_ns: Ticks, now_ns: Ticks) {
         self.balance(began_ns, now_ns);
         self.watch_memory();
         self.count_traffic();
@@ -144,7 +145,7 @@ impl EventLoop {
         stats.own_keys = self.worker.own_keys.count() as u64;
         stats.cycles += 1;
         stats.turned_ms =
-            if self.io.meter.is_dormant { i64::MAX } else { self.worker.now.steady_ms };
+            if self.io.meter.is_dormant { SteadyTime::MAX } else { self.worker.now.steady_ms };
         stats.cycle_us += (now_ns - began_ns) / 1000;
     }
 
@@ -158,13 +159,13 @@ impl EventLoop {
     }
 
     /// Adds an iteration to the window's load, and migrates connections.
-    fn balance(&mut self, began_ns: u64, now_ns: u64) {
+    fn balance(&mut self, began_ns: Ticks, now_ns: Ticks) {
         let Meter { sample, requests, .. } = &mut self.io.meter;
         let served = &requests[sample.requests as usize..];
         let count = served.len() as u64;
         sample.has_queue |= served.iter().any(|(index, _)| *index != served[0].0);
         sample.requests += count;
-        sample.wait_ns += count * now_ns.saturating_sub(began_ns);
+        sample.wait_ns += count * (now_ns - began_ns);
 
         self.follow_policy();
         if now_ns >= self.io.meter.began_ns + WINDOW_NS {
@@ -182,7 +183,7 @@ impl EventLoop {
         }
     }
 
-    fn end_window(&mut self, now_ns: u64) {
+    fn end_window(&mut self, now_ns: Ticks) {
         if self.io.meter.policy == Policy::Load && self.shared.inboxes.len() > 1 {
             self.report(now_ns);
         }
@@ -194,7 +195,7 @@ impl EventLoop {
     }
 
     /// Reports the window to the balancer, and carries out its order.
-    fn report(&mut self, now_ns: u64) {
+    fn report(&mut self, now_ns: Ticks) {
         let mut sample = self.sample(now_ns);
         let busy_ns =
             if sample.is_overloaded() { self.io.meter.busy_connections() } else { Vec::new() };
@@ -220,7 +221,7 @@ impl EventLoop {
         }
     }
 
-    fn sample(&mut self, now_ns: u64) -> Sample {
+    fn sample(&mut self, now_ns: Ticks) -> Sample {
         let (cpu_ns, spin_ns) = self.take_thread_times();
         let totals = {
             let stats = self.engine.stats(self.worker.index);

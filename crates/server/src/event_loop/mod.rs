@@ -43,6 +43,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::hand_off::Owner;
 use ochre_base::memory::Working;
 use ochre_engine::actions::inbox;
@@ -217,14 +218,14 @@ struct Io {
     outdated: Vec<u64>,
     schedule: Schedule,
     /// Listeners that may have more connections, and when to retry, in steady milliseconds.
-    unaccepted: Vec<(usize, i64)>,
+    unaccepted: Vec<(usize, SteadyTime)>,
     /// Timeouts of blocked clients and of handshakes, and retries of starved connections: the time in
     /// steady milliseconds, and the client's ID.
-    timers: BTreeSet<(i64, u64)>,
+    timers: BTreeSet<(SteadyTime, u64)>,
     /// Clients whose postponed commands this loop retries, in the order of their arrival.
     paused: VecDeque<u64>,
     /// The earliest deadline among `paused`, in steady milliseconds.
-    retry_paused_at: Option<i64>,
+    retry_paused_at: Option<SteadyTime>,
     memory: limits::MemoryWatch,
     meter: load::Meter,
     /// Clients that are replicas.
@@ -234,9 +235,9 @@ struct Io {
     /// New replication data is being batched before it is sent.
     gathering: bool,
     /// Log end offset and time in ticks when replicas, of this and other loops, were last fed.
-    fed: (u64, u64),
+    fed: (u64, Ticks),
     /// Time of the last PING to replicas, in steady milliseconds.
-    pinged_ms: i64,
+    pinged_ms: SteadyTime,
     /// The role version last applied to blocked clients.
     role_version: u64,
 }
@@ -531,11 +532,11 @@ impl EventLoop {
             return DORMANT_TIMEOUT;
         }
 
-        let task_ns = self.io.schedule.wake_ns().saturating_sub(self.shared.clock.ticks_ns());
+        let task_ns = self.io.schedule.wake_ns() - self.shared.clock.ticks_ns();
         let mut ms = task_ns.div_ceil(1_000_000);
         let now = self.worker.now.steady_ms;
         if let Some((at, _)) = self.io.timers.first() {
-            ms = ms.min((at - now).max(0) as u64);
+            ms = ms.min((*at - now).max(0) as u64);
         }
         if let Some(at) = self.io.unaccepted.iter().map(|(_, at)| *at).min() {
             ms = ms.min((at - now).max(0) as u64);
@@ -620,7 +621,7 @@ impl EventLoop {
             self.readable(index);
         } else if connection.stuck || connection.socket.has_unsent() {
             connection.stuck = false;
-            let now = self.worker.now.steady_ms / 1000;
+            let now = self.worker.now.steady_ms.seconds();
             connection.session.info.last_seen.store(now, Ordering::Relaxed);
             self.flush(index);
         }
@@ -668,7 +669,7 @@ impl EventLoop {
         if session.info.has_flag(FLAG_UNPROVEN) {
             self.engine.stats(self.worker.index).rejected_connections += 1;
         }
-        delivery::disconnect(self.engine, session, self.worker.now.steady_ms / 1000);
+        delivery::disconnect(self.engine, session, self.worker.now.steady_ms.seconds());
     }
 
     fn receive(&mut self, message: Message) {

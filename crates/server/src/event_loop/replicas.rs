@@ -16,6 +16,7 @@
 use std::io::Read;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_engine::actions::{backlog, group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{FeedSource, ReplicaState};
@@ -112,7 +113,7 @@ impl EventLoop {
     /// Propagates new log data to the replicas of all event loops. A busy loop batches first,
     /// because a socket write costs as much as several commands. An idle loop (`quiet`) sends
     /// immediately.
-    pub(super) fn propagate(&mut self, quiet: bool, now_ns: u64) {
+    pub(super) fn propagate(&mut self, quiet: bool, now_ns: Ticks) {
         self.io.gathering = !quiet && !self.io.feeding && self.may_gather(now_ns);
         if !self.io.gathering {
             self.io.feeding = !self.io.replicas.is_empty() && self.feed_replicas();
@@ -148,13 +149,12 @@ impl EventLoop {
     }
 
     /// Whether unsent log data is small and recent enough to keep batching.
-    fn may_gather(&self, now_ns: u64) -> bool {
+    fn may_gather(&self, now_ns: Ticks) -> bool {
         let replicas = &self.engine.replicas;
         if replicas.count() == 0 || replicas.are_awaited() || self.engine.group.is_on() {
             return false;
         }
-        (1..GATHERED).contains(&self.unfed_bytes())
-            && now_ns.saturating_sub(self.io.fed.1) < GATHERED_NS
+        (1..GATHERED).contains(&self.unfed_bytes()) && (now_ns - self.io.fed.1) < GATHERED_NS
     }
 
     /// Fills the output buffers of this loop's replicas. Returns true if more data can be sent
@@ -270,7 +270,7 @@ impl EventLoop {
     }
 
     /// After an iteration in which the log grew: wakes the other loops that have replicas.
-    fn wake_feeders(&mut self, now_ns: u64) {
+    fn wake_feeders(&mut self, now_ns: Ticks) {
         if self.engine.replicas.count() == 0 {
             return;
         }
@@ -380,7 +380,7 @@ fn fill(
     engine: &Engine,
     state: &mut ReplicaState,
     room: usize,
-    now_ms: i64,
+    now_ms: SteadyTime,
     out: &mut Vec<u8>,
 ) -> Result<usize, ()> {
     let before = out.len();
@@ -401,7 +401,7 @@ fn fill_in_order(
     engine: &Engine,
     state: &mut ReplicaState,
     room: usize,
-    now_ms: i64,
+    now_ms: SteadyTime,
     out: &mut Vec<u8>,
 ) -> Result<(), ()> {
     if read_snapshot(state, room, out)? {
@@ -428,7 +428,7 @@ fn fill_interleaved(
     state: &mut ReplicaState,
     until: u64,
     room: usize,
-    now_ms: i64,
+    now_ms: SteadyTime,
     out: &mut Vec<u8>,
 ) -> Result<(), ()> {
     // The log goes first, but leaves the snapshot an eighth, so that the transfer ends under any load.
@@ -481,7 +481,7 @@ fn read_log(
 }
 
 /// Marks a replica as online, although it still has to load the RDB.
-fn mark_online(replica: &Replica, now_ms: i64) {
+fn mark_online(replica: &Replica, now_ms: SteadyTime) {
     replica.acknowledged_ms.store(now_ms, Ordering::Relaxed);
     replica.in_bulk.store(false, Ordering::Relaxed);
     replica.online.store(true, Ordering::Relaxed);

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::pacer::{Pace, Pacer};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
@@ -126,7 +127,7 @@ pub(super) struct Step<'a> {
     /// The thread's worker, with the current settings, role and time.
     pub(super) worker: &'a mut Worker,
     pub(super) state: &'a mut TaskState,
-    ends_ns: u64,
+    ends_ns: Ticks,
     again: Again,
 }
 
@@ -138,12 +139,12 @@ impl Step<'_> {
     }
 
     /// Runs the task again at this time, even if its period has not passed by then.
-    pub(super) fn again_at(&mut self, at_ns: u64) {
+    pub(super) fn again_at(&mut self, at_ns: Ticks) {
         self.again = Again { check_ns: at_ns, wake_ns: at_ns };
     }
 
     /// Runs the task again in the first iteration from this time on, but does not wake the loop for it.
-    pub(super) fn again_if_awake(&mut self, from_ns: u64) {
+    pub(super) fn again_if_awake(&mut self, from_ns: Ticks) {
         self.again = Again { check_ns: from_ns, ..Again::NEVER };
     }
 }
@@ -152,15 +153,15 @@ impl Step<'_> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Again {
     /// An iteration that ends from now on runs it.
-    check_ns: u64,
+    check_ns: Ticks,
     /// The poll returns now at the latest.
-    wake_ns: u64,
+    wake_ns: Ticks,
 }
 
 impl Again {
-    const NEVER: Self = Self::at(u64::MAX);
+    const NEVER: Self = Self::at(Ticks::MAX);
 
-    const fn at(at_ns: u64) -> Self {
+    const fn at(at_ns: Ticks) -> Self {
         Self { check_ns: at_ns, wake_ns: at_ns }
     }
 
@@ -177,8 +178,8 @@ impl Again {
 pub(super) struct Schedule {
     next: Again,
     /// The time of the last tick, and the steady time of the last one that began a second.
-    ticked_ns: Option<u64>,
-    second_ms: i64,
+    ticked_ns: Option<Ticks>,
+    second_ms: SteadyTime,
     /// The tasks whose period has passed, and that have not run yet.
     due: Tasks,
     /// `None` while another thread runs the parked tasks.
@@ -189,11 +190,11 @@ impl Schedule {
     /// Runs some tasks at the end of this iteration. With none, only the times are computed anew.
     pub(super) fn run_soon(&mut self, tasks: Tasks) {
         self.due |= tasks;
-        self.next = Again::at(0);
+        self.next = Again::at(Ticks::ZERO);
     }
 
     /// The time at which the poll must return.
-    pub(super) fn wake_ns(&self) -> u64 {
+    pub(super) fn wake_ns(&self) -> Ticks {
         self.next.wake_ns
     }
 
@@ -203,7 +204,7 @@ impl Schedule {
     }
 
     /// Makes the periodic tasks due if a tick has come. Returns the time of the next one.
-    fn tick(&mut self, worker: &Worker, now_ns: u64) -> u64 {
+    fn tick(&mut self, worker: &Worker, now_ns: Ticks) -> Ticks {
         let period_ns = 1_000_000_000 / u64::from(worker.runtime.settings.hz.max(1));
         if let Some(ticked_ns) = self.ticked_ns
             && now_ns < ticked_ns + period_ns
@@ -247,7 +248,7 @@ impl ParkedTasks {
     }
 
     /// The tasks that have asked to run by `now_ns`.
-    fn due(&self, now_ns: u64) -> Tasks {
+    fn due(&self, now_ns: Ticks) -> Tasks {
         let paced = if now_ns >= self.pacer.resumes_ns() { self.unfinished } else { 0 };
         let timed = self.again.iter().enumerate().filter(|(_, again)| now_ns >= again.check_ns);
         timed.fold(paced, |tasks, (index, _)| tasks | 1 << index)
@@ -263,7 +264,7 @@ impl ParkedTasks {
     fn run(&mut self, tasks: Tasks, length: Duration, resources: &mut ThreadResources<'_>) {
         let ThreadResources { engine, shared, ref mut worker, .. } = *resources;
         // The beginning and the end of the work on keys.
-        let mut on_keys: Option<(u64, u64)> = None;
+        let mut on_keys: Option<(Ticks, Ticks)> = None;
 
         for (index, task) in rows(tasks) {
             // The role and the settings may have changed during the task before.
@@ -271,7 +272,7 @@ impl ParkedTasks {
             let may_run = (task.may_run)(engine, worker);
             let state = &mut self.state;
             let mut step =
-                Step { engine, shared, worker, state, ends_ns: u64::MAX, again: Again::NEVER };
+                Step { engine, shared, worker, state, ends_ns: Ticks::MAX, again: Again::NEVER };
 
             self.unfinished &= !(1 << index);
             match task.run {
@@ -308,13 +309,13 @@ impl ParkedTasks {
 impl EventLoop {
     /// Runs the tasks that are due after an iteration, which has lasted from `began_ns` to `now_ns`.
     #[inline]
-    pub(super) fn run_tasks(&mut self, began_ns: u64, now_ns: u64) {
+    pub(super) fn run_tasks(&mut self, began_ns: Ticks, now_ns: Ticks) {
         if now_ns >= self.io.schedule.next.check_ns && !self.io.meter.is_dormant {
             self.run_due_tasks(Duration::from_nanos(now_ns - began_ns), now_ns);
         }
     }
 
-    fn run_due_tasks(&mut self, iteration: Duration, now_ns: u64) {
+    fn run_due_tasks(&mut self, iteration: Duration, now_ns: Ticks) {
         let schedule = &mut self.io.schedule;
         let next_tick = Again::at(schedule.tick(&self.worker, now_ns));
         // If another thread takes over below, it finds these times.

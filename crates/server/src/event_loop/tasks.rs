@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use ochre_base::clock::Ticks;
 use ochre_base::memory;
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::cluster;
@@ -65,12 +66,12 @@ pub(super) const TASKS: &[Task] = &[
 pub(super) struct TaskState {
     huge_pages: HugePages,
     /// Time of the next check of resident memory, in nanoseconds.
-    resident_due_ns: u64,
+    resident_due_ns: Ticks,
 }
 
 impl TaskState {
     pub(super) fn new() -> Self {
-        Self { huge_pages: HugePages::begin(), resident_due_ns: 0 }
+        Self { huge_pages: HugePages::begin(), resident_due_ns: Ticks::ZERO }
     }
 }
 
@@ -116,7 +117,7 @@ fn charge_cpu_time(event_loop: &mut EventLoop) {
 }
 
 fn measure_rates(event_loop: &mut EventLoop) {
-    event_loop.engine.measure(event_loop.worker.now.mono_us);
+    event_loop.engine.measure(event_loop.worker.now.ticks);
 }
 
 fn follow_memory_limit(event_loop: &mut EventLoop) {
@@ -148,7 +149,7 @@ fn defragment(step: &mut Step<'_>) {
         step.state.resident_due_ns =
             shared.defrag.lock().bound_resident(engine, runtime, clock, now_ns);
     }
-    let check_ns = if has_bound { step.state.resident_due_ns } else { u64::MAX };
+    let check_ns = if has_bound { step.state.resident_due_ns } else { Ticks::MAX };
 
     let mut pass_ns = None;
     if step.worker.index == 0 {
@@ -205,7 +206,7 @@ fn expire(step: &mut Step<'_>, run: impl FnOnce(&mut Step<'_>, LoopShare) -> boo
     engine.stats(step.worker.index).expire_cycle_us += elapsed_us;
     let threshold_ms = step.worker.runtime.settings.latency_monitor_threshold_ms;
     if threshold_ms > 0 && elapsed_us / 1000 >= threshold_ms {
-        let now_s = step.worker.now.unix_ms / 1000;
+        let now_s = step.worker.now.unix_ms.seconds();
         engine.latency(|monitor| monitor.add("expire-cycle", now_s, elapsed_us / 1000));
     }
     has_more
@@ -251,12 +252,12 @@ fn start_compressor(step: &mut Step<'_>) {
 /// Runs in every iteration, because any of them may bring the acknowledgement that writers wait for.
 fn advance_failover(step: &mut Step<'_>) {
     failover::tick(step.engine, step.worker.now.steady_ms);
-    step.again_if_awake(0);
+    step.again_if_awake(Ticks::ZERO);
 }
 
 fn advance_shutdown(step: &mut Step<'_>) {
     shutdown::tick(step.engine, step.worker.now.steady_ms);
-    step.again_if_awake(0);
+    step.again_if_awake(Ticks::ZERO);
 }
 
 /// Switches the append-only file on or off as configured, and rewrites it when that is due.
@@ -269,7 +270,7 @@ fn keep_aof(step: &mut Step<'_>) {
         return;
     }
     let saves = engine.saves.state();
-    let now_s = worker.now.steady_ms / 1000;
+    let now_s = worker.now.steady_ms.seconds();
     let has_gaps = aof.is_on() && engine.saves.aof_gaps.load(Relaxed) > 0;
     // A missing AOF and a scheduled rewrite do not wait for the delay after a failed rewrite.
     let is_urgent = (settings.append_only && aof.needs_rewrite()) || saves.rewrite_scheduled;
@@ -290,7 +291,7 @@ fn free_backlog(step: &mut Step<'_>) {
 }
 
 fn save_when_due(step: &mut Step<'_>) {
-    if let Some(claim) = save::when_due(step.engine, step.worker.now.steady_ms / 1000) {
+    if let Some(claim) = save::when_due(step.engine, step.worker.now.steady_ms.seconds()) {
         // The snapshot's thread takes the cut, which may wait for a slow command. A failure is
         // logged, shown in INFO and retried later.
         drop(step.engine.host.save_in_background(step.engine, claim, true));

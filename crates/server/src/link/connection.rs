@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::pool;
 use ochre_base::trace::{self, Trace};
 use ochre_engine::actions::{failover, group, history, replication};
@@ -118,7 +119,7 @@ impl<'w> PrimaryConnection<'w> {
         let group_id = handshake.group_status.map(|status| status.id);
         let mut out = Vec::new();
         let link = Link::connected(handshake, now_ms, &mut out);
-        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms / 1000));
+        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms.seconds()));
 
         Self {
             context,
@@ -144,7 +145,7 @@ impl<'w> PrimaryConnection<'w> {
         ended
     }
 
-    fn now_ms(&self) -> i64 {
+    fn now_ms(&self) -> SteadyTime {
         self.context.services.clock.now().steady_ms
     }
 
@@ -592,7 +593,7 @@ impl<'w> PrimaryConnection<'w> {
         engine.host.write_log(engine, &engine.settings());
         replication::wake_loops(engine, None);
 
-        self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);
+        self.info.last_seen.store(now.steady_ms.seconds(), Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
 
         if applier.was_asked() {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ochre_base::clock::MonoTime;
 use ochre_cluster::View;
 use ochre_command::ReplyError;
 use ochre_engine::cluster::export::Exporter;
@@ -111,7 +112,7 @@ pub(crate) fn start(
         let result = Export::connect(engine, tls, clock, &job).and_then(Export::run);
         engine.cluster.unreserve(&job);
 
-        let now_s = clock.now().steady_ms / 1000;
+        let now_s = clock.now().steady_ms.seconds();
         match result {
             Ok(()) => {
                 job.set(State::Success, now_s);
@@ -146,9 +147,9 @@ struct Export {
     /// The connection's entry in CLIENT LIST.
     info: Arc<ClientInfo>,
     /// Time of the last keepalive message, by [`Export::now_ms`].
-    last_sent_ms: i64,
+    last_sent_ms: MonoTime,
     /// Time of the target's last message, by [`Export::now_ms`].
-    heard_ms: i64,
+    heard_ms: MonoTime,
     /// The target's last request.
     request: Vec<u8>,
     /// Version of the last view in which this node owned all of the slots.
@@ -171,8 +172,11 @@ impl Export {
     ) -> Result<Self, ExportError> {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
-        let info =
-            Arc::new(pseudo_client(engine, target.client.stream(), clock.now().steady_ms / 1000));
+        let info = Arc::new(pseudo_client(
+            engine,
+            target.client.stream(),
+            clock.now().steady_ms.seconds(),
+        ));
         info.set_flag(FLAG_SLOT_EXPORT, true);
         engine.clients.add(Arc::clone(&info), usize::MAX);
         Ok(Self {
@@ -182,8 +186,8 @@ impl Export {
             exporter: Exporter::new(engine, Arc::clone(job)),
             target,
             info,
-            last_sent_ms: 0,
-            heard_ms: 0,
+            last_sent_ms: MonoTime::ZERO,
+            heard_ms: MonoTime::ZERO,
             request: Vec::new(),
             owned_in: 0,
         })
@@ -252,12 +256,12 @@ impl Export {
     }
 
     /// The monotonic clock, in milliseconds.
-    fn now_ms(&self) -> i64 {
-        (self.clock.now().mono_us / 1000) as i64
+    fn now_ms(&self) -> MonoTime {
+        self.clock.now().mono_ms()
     }
 
     fn set(&self, state: State) {
-        self.job.set(state, self.clock.now().steady_ms / 1000);
+        self.job.set(state, self.clock.now().steady_ms.seconds());
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), ExportError> {
@@ -292,7 +296,7 @@ impl Export {
     fn read_control(&mut self) -> Result<(), ExportError> {
         while let Some(message) = self.target.receive(POLL)? {
             self.heard_ms = self.now_ms();
-            self.job.hear(self.clock.now().steady_ms / 1000);
+            self.job.hear(self.clock.now().steady_ms.seconds());
             if let Value::Error(text) = &message {
                 return Err(ExportError::Rejected(ReplyError::new(String::from_utf8_lossy(text))));
             }
@@ -370,7 +374,7 @@ impl Export {
 
                 let earned = match rate {
                     0 => u64::MAX,
-                    rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
+                    rate => rate.saturating_mul((now_ms - paid_ms).unsigned_abs()) / 1000,
                 };
                 if earned > 0 {
                     debt = debt.saturating_sub(earned);
@@ -446,13 +450,13 @@ impl Export {
             self.read_control()?;
         };
 
-        let began_us = self.clock.now().mono_us;
+        let began_ns = self.clock.ticks_ns();
         engine.pause_slots(job.slots());
         let result = self.hand_over();
         drop(moving);
         engine.resume_slots(job.slots());
 
-        let held_us = self.clock.now().mono_us - began_us;
+        let held_us = (self.clock.ticks_ns() - began_ns) / 1000;
         log::notice(&format!("Slot migration {} held writes for {held_us} microseconds", job.name));
         result
     }

@@ -184,7 +184,7 @@ impl Driver {
                 address: address.clone(),
                 has_logged_error: Arc::downgrade(&entry),
                 client: None,
-                resolved_at: BootTime::LONG_AGO,
+                resolved_at: BootTime::MIN,
             };
             // After a failure the peer counts as silent, and the next step tries again.
             if instance::spawn("group-link", move || link.run()).is_ok() {

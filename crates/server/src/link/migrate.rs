@@ -259,7 +259,7 @@ fn wrap_in_tls(
     let mut stream = Stream::new(tcp, Some(&connector))?;
     let began_ns = engine.host.ticks_ns();
     stream.drive_handshake(|| {
-        let waited = Duration::from_nanos(engine.host.ticks_ns().saturating_sub(began_ns));
+        let waited = Duration::from_nanos(engine.host.ticks_ns() - began_ns);
         if waited >= timeout { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(()) }
     })?;
     Ok(stream)

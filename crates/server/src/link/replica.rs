@@ -16,6 +16,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::trace::{self, Trace};
 use ochre_base::{memory, pool};
 use ochre_config::Settings;
@@ -57,7 +58,7 @@ pub(super) struct LinkThread {
     follower: Follower,
     safety_copy: SafetyCopy,
     /// The time at which the link went down, in steady milliseconds.
-    down_since_ms: i64,
+    down_since_ms: SteadyTime,
 }
 
 impl LinkThread {
@@ -68,7 +69,7 @@ impl LinkThread {
             resumable: None,
             follower: Follower::new(false),
             safety_copy: SafetyCopy::default(),
-            down_since_ms: 0,
+            down_since_ms: SteadyTime::ZERO,
         }
     }
 
@@ -106,12 +107,12 @@ impl LinkThread {
         }
     }
 
-    fn now_ms(&self) -> i64 {
+    fn now_ms(&self) -> SteadyTime {
         self.context.services.clock.now().steady_ms
     }
 
     /// Handles the end of a connection attempt, and returns the delay before the next one.
-    fn handle_disconnect(&mut self, error: &LinkError, began_ms: i64) -> Duration {
+    fn handle_disconnect(&mut self, error: &LinkError, began_ms: SteadyTime) -> Duration {
         let engine = self.context.engine;
         let now_ms = self.now_ms();
         let was_linked = engine.primary_link.is_linked();
@@ -119,7 +120,9 @@ impl LinkThread {
         let pause = self.follower.pause_after(match error {
             // The next leader ends this pause.
             LinkError::Superseded => Disconnect::Failed,
-            _ if was_linked => Disconnect::Linked(Duration::from_millis(now_ms.abs_diff(began_ms))),
+            _ if was_linked => {
+                Disconnect::Linked(Duration::from_millis((now_ms - began_ms).unsigned_abs()))
+            }
             LinkError::Unreachable(_) => Disconnect::Unreachable,
             LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
             _ => Disconnect::Failed,
@@ -318,7 +321,7 @@ impl LinkThread {
         let mut stream = Stream::new(tcp, Some(&connector))?;
 
         // The callback runs whenever a read times out, and may end the handshake.
-        let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
+        let end_ms = services.clock.now().steady_ms + settings.repl_timeout_ms;
         let handshake = stream.drive_handshake(|| {
             let is_stopping = engine.is_stopping();
             if is_stopping || engine.primary_link.version() != self.version {

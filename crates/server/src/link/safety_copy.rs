@@ -105,13 +105,13 @@ fn warn(error: &io::Error) {
 fn copy(engine: &'static Engine) -> io::Result<()> {
     let settings = &engine.settings();
     let now = engine.host.now();
-    let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms / 1000);
+    let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.seconds());
     let file = save::write_for_backup(engine, &unfinished_snapshot(&settings.dir), now)?;
-    let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms / 1000)?;
+    let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms.seconds())?;
     file.commit(&path)?;
     log::warning(&format!("The old data is in {}.", settings.shown(&path)));
     trace::emit(|| Trace::SafetyCopySaved);
-    restart::note_copy(engine, settings.shown(&path).to_string(), now.unix_ms / 1000);
+    restart::note_copy(engine, settings.shown(&path).to_string(), now.unix_ms.seconds());
     Ok(())
 }
 

@@ -20,6 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
+use ochre_base::clock::UnixTime;
 use ochre_config::snapshot::BackupSettings;
 use ochre_config::special;
 use ochre_disk::Replacement;
@@ -131,7 +132,7 @@ impl BackupTask {
     }
 
     fn now_s(&self) -> i64 {
-        self.clock.now().unix_ms / 1000
+        self.clock.now().unix_ms.seconds()
     }
 
     fn publish(&self, change: impl FnOnce(&mut Backup)) {
@@ -278,7 +279,7 @@ impl BackupTask {
                 continue;
             }
             let now = self.clock.now();
-            let Some(_claim) = engine.saves.try_claim(Work::Backup, now.steady_ms / 1000) else {
+            let Some(_claim) = engine.saves.try_claim(Work::Backup, now.steady_ms.seconds()) else {
                 engine.saves.await_idle(STEP);
                 continue;
             };
@@ -286,14 +287,14 @@ impl BackupTask {
             if engine.loading.is_on() {
                 return Err(BackupError::Reloaded);
             }
-            return Ok((written?, now.unix_ms / 1000));
+            return Ok((written?, now.unix_ms.seconds()));
         }
     }
 }
 
 /// The time until a Unix second begins.
-fn until(at_s: i64, now_ms: i64) -> Duration {
-    let ms = at_s.saturating_mul(1000).saturating_sub(now_ms);
+fn until(at_s: i64, now_ms: UnixTime) -> Duration {
+    let ms = at_s.saturating_mul(1000).saturating_sub(now_ms.as_millis());
     Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(20))
 }
 

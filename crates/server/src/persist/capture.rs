@@ -12,6 +12,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::clock::UnixTime;
 use ochre_base::memory::Uncounted;
 use ochre_families::dump::value_ref;
 use ochre_keyspace::compression::Pinned;
@@ -205,8 +206,9 @@ impl Records {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    fn meta(&self, expiry: Option<i64>, access: u32) -> KeyMeta {
-        let mut meta = KeyMeta { expire_at_ms: expiry, ..KeyMeta::default() };
+    fn meta(&self, expiry: Option<UnixTime>, access: u32) -> KeyMeta {
+        let mut meta =
+            KeyMeta { expire_at_ms: expiry.map(UnixTime::as_millis), ..KeyMeta::default() };
         if self.with_access && self.clock.lfu {
             meta.frequency = Some(self.clock.frequency(access).min(255) as u8);
         } else if self.with_access {

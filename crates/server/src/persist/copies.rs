@@ -252,6 +252,7 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ochre_base::clock::UnixTime;
 
     const THREADS: u64 = 4;
     const EACH: u64 = 20_000;
@@ -260,7 +261,14 @@ mod tests {
         let key = n.to_le_bytes();
         let expiry = n.is_multiple_of(3).then_some(n as i64);
         let value = [n as u8; 40];
-        let entry = Entry { kind: Kind::Int, access: 7, key: &key, expiry, value: &[], bytes: &[] };
+        let entry = Entry {
+            kind: Kind::Int,
+            access: 7,
+            key: &key,
+            expiry: expiry.map(UnixTime::from_millis),
+            value: &[],
+            bytes: &[],
+        };
         copies.push((n % 2) as DbIndex, Captured::Packed(&entry, Kind::Int, &value), by);
     }
 
@@ -270,7 +278,10 @@ mod tests {
             let n = u64::from_le_bytes(copy.key.try_into().expect("eight bytes"));
             assert_eq!(u64::from(run.db), n % 2);
             assert_eq!((copy.kind, copy.access, copy.value), (Kind::Int, 7, &[n as u8; 40][..]));
-            assert_eq!(copy.expiry, n.is_multiple_of(3).then_some(n as i64));
+            assert_eq!(
+                copy.expiry,
+                n.is_multiple_of(3).then_some(n as i64).map(UnixTime::from_millis)
+            );
             seen.push(n);
         });
     }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, Ticks};
 use ochre_base::memory::Uncounted;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
@@ -57,7 +57,7 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
     let settings = &engine.settings();
     let dirty = cut.dirty;
     let result = replace_file(engine, settings, cut);
-    let ended_s = engine.host.now().steady_ms / 1000;
+    let ended_s = engine.host.now().steady_ms.seconds();
 
     match result {
         Ok(()) => {
@@ -334,7 +334,7 @@ impl Cut {
     /// Completes the scan without writing anything.
     fn abandon(&self, engine: &'static Engine) {
         self.records.give_up();
-        self.walker.walk(&engine.shards, &|| 0, || self.records.discard());
+        self.walker.walk(&engine.shards, &|| Ticks::ZERO, || self.records.discard());
     }
 
     /// Writes the whole snapshot to `target` and returns it.
@@ -512,7 +512,7 @@ fn header(
     origin: Option<&Origin>,
     writer: &mut RdbWriter<IoSink<impl Write>>,
 ) -> io::Result<()> {
-    let ctime = (now.unix_ms / 1000).to_string();
+    let ctime = (now.unix_ms.seconds()).to_string();
     let used = ochre_base::memory::used().to_string();
     let mut facts: Vec<(&[u8], &[u8])> = vec![
         (form.server.version_fact().as_bytes(), form.version.as_bytes()),
@@ -611,7 +611,7 @@ pub(crate) fn in_background(
         if let Some(cut) = cut {
             cut.abandon(engine);
         }
-        claim.end_save(engine.host.now().steady_ms / 1000, None);
+        claim.end_save(engine.host.now().steady_ms.seconds(), None);
     };
     instance::spawn_with("snapshot", (claim, cut), work, give_up)?;
     log::notice("Background saving started");
@@ -631,7 +631,7 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
         return true;
     }
     engine.saves.cancel();
-    let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms / 1000);
+    let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms.seconds());
     log::notice("Saving the final RDB snapshot before exiting.");
     if instance::owns_process() {
         temporary::write_note(&engine.settings().dir);

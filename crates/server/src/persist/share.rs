@@ -16,6 +16,7 @@
 
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_base::pacer::{Pace, Pacer};
 use ochre_os::time::{process_time, thread_time};
 use ochre_os::{platform, simulation, thread};
@@ -45,7 +46,7 @@ pub(super) struct Share<'c> {
     percent: u64,
     pacer: Pacer,
     /// Start of the current work slice, in nanoseconds.
-    worked_from_ns: u64,
+    worked_from_ns: Ticks,
     /// The thread's CPU time at the start of the slice.
     taken_ns: u64,
     last: Option<CpuSample>,
@@ -54,7 +55,7 @@ pub(super) struct Share<'c> {
 /// A sample of the kernel's CPU time counters, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
 struct CpuSample {
-    at_ns: u64,
+    at_ns: Ticks,
     idle_ns: u64,
     others_ns: u64,
 }
@@ -75,12 +76,10 @@ impl<'c> Share<'c> {
     /// Sleeps if the work slice is used up, unless `is_pressed`. No lock may be held.
     pub(super) fn rest(&mut self, is_pressed: bool) {
         let now_ns = self.clock.ticks_ns();
-        if now_ns.saturating_sub(self.worked_from_ns) < WORK_NS {
+        if (now_ns - self.worked_from_ns) < WORK_NS {
             return;
         }
-        if let Some(last) =
-            self.last.filter(|last| now_ns.saturating_sub(last.at_ns) >= POLL_INTERVAL_NS)
-        {
+        if let Some(last) = self.last.filter(|last| (now_ns - last.at_ns) >= POLL_INTERVAL_NS) {
             self.last = sample(self.clock);
             if let Some(now) = self.last {
                 self.percent = next(self.percent, &last, &now);
@@ -94,7 +93,7 @@ impl<'c> Share<'c> {
             let pace =
                 Pace { percent: self.percent, burst: Duration::ZERO, longest_rest: Duration::MAX };
             self.pacer.charge(pace, took, now_ns);
-            thread::sleep(Duration::from_nanos(self.pacer.resumes_ns().saturating_sub(now_ns)));
+            thread::sleep(Duration::from_nanos(self.pacer.resumes_ns() - now_ns));
         }
         self.worked_from_ns = self.clock.ticks_ns();
         self.taken_ns = thread_ns();
@@ -103,7 +102,7 @@ impl<'c> Share<'c> {
 
 /// Computes the next share from two samples.
 fn next(percent: u64, last: &CpuSample, now: &CpuSample) -> u64 {
-    let took_ns = now.at_ns.saturating_sub(last.at_ns).max(1);
+    let took_ns = (now.at_ns - last.at_ns).max(1);
     let of = |last: u64, now: u64| now.saturating_sub(last) * 100 / took_ns;
     if of(last.others_ns, now.others_ns) < BUSY {
         100
@@ -134,7 +133,7 @@ mod tests {
     use super::*;
 
     fn after(percent: u64, idle: u64, others: u64) -> u64 {
-        let last = CpuSample { at_ns: 7, idle_ns: 1000, others_ns: 500 };
+        let last = CpuSample { at_ns: Ticks::from_nanos(7), idle_ns: 1000, others_ns: 500 };
         let of = |percent: u64| POLL_INTERVAL_NS * percent / 100;
         let now = CpuSample {
             at_ns: last.at_ns + POLL_INTERVAL_NS,

@@ -22,7 +22,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, SteadyTime};
 use ochre_disk::File;
 use ochre_engine::actions::history;
 use ochre_engine::actions::replication;
@@ -60,7 +60,7 @@ struct Queue {
 struct Waiting {
     request: SyncRequest,
     /// Start of the wait, in steady milliseconds.
-    since_ms: i64,
+    since_ms: SteadyTime,
 }
 
 /// The sync thread's next action.
@@ -96,7 +96,7 @@ impl Rules {
     }
 
     /// Decides the next action. Only replicas with identical requirements share a snapshot.
-    fn due(&self, waiting: &[Waiting], now_ms: i64) -> Due {
+    fn due(&self, waiting: &[Waiting], now_ms: SteadyTime) -> Due {
         let mut next = Due::Nothing;
         for (at, first) in waiting.iter().enumerate() {
             let wants = |one: &&Waiting| one.request.wants == first.request.wants;
@@ -117,7 +117,7 @@ impl Rules {
 
     /// Decides for replicas with identical requirements. `enough` means that the total replica
     /// count ends the delay.
-    fn due_alike(&self, waiting: &[&Waiting], enough: bool, now_ms: i64) -> Due {
+    fn due_alike(&self, waiting: &[&Waiting], enough: bool, now_ms: SteadyTime) -> Due {
         let mut by_file = Vec::new();
         for Waiting { request, .. } in waiting {
             let has_keys = request.wants.content == SnapshotContent::All;
@@ -133,7 +133,7 @@ impl Rules {
         let Some(first_ms) = waiting.iter().map(|replica| replica.since_ms).min() else {
             return Due::Nothing;
         };
-        let left_ms = first_ms.saturating_add(self.delay_ms).saturating_sub(now_ms);
+        let left_ms = (first_ms + self.delay_ms) - now_ms;
         if left_ms > 0 && !enough && !waiting.iter().any(|one| one.request.is_urgent) {
             return Due::Later(left_ms);
         }
@@ -198,7 +198,7 @@ impl Syncs {
                 due => {
                     drop(queue);
                     // After a wait, more replicas may be due.
-                    match engine.saves.try_claim(Work::Transfer, now.steady_ms / 1000) {
+                    match engine.saves.try_claim(Work::Transfer, now.steady_ms.seconds()) {
                         Some(_claim) => self.serve(engine, clock, due),
                         None => {
                             engine.saves.await_idle(Duration::from_millis(POLL_INTERVAL_MS as u64));
@@ -417,7 +417,7 @@ fn send_stream(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> i
 mod tests {
     use super::*;
 
-    fn waiting(client: u64, since_ms: i64, takes_stream: bool) -> Waiting {
+    fn waiting(client: u64, since_ms: SteadyTime, takes_stream: bool) -> Waiting {
         let request = SyncRequest {
             recipient: ochre_base::recipient::Recipient::new(client, 0),
             client,
@@ -429,39 +429,50 @@ mod tests {
         Waiting { request, since_ms }
     }
 
-    fn due(rules: (bool, i64, usize), waiting: &[Waiting], now_ms: i64) -> String {
+    fn due(rules: (bool, i64, usize), waiting: &[Waiting], now_ms: SteadyTime) -> String {
         let (is_diskless, delay_ms, max_replicas) = rules;
         format!("{:?}", Rules { is_diskless, delay_ms, max_replicas }.due(waiting, now_ms))
     }
 
     #[test]
     fn a_diskless_sync_is_delayed_unless_enough_replicas_wait() {
-        let two = [waiting(1, 1000, true), waiting(2, 3000, true)];
-        assert_eq!(due((true, 5000, 0), &[], 9), "Nothing");
-        assert_eq!(due((true, 5000, 0), &two, 3000), "Later(3000)");
-        assert_eq!(due((true, 5000, 3), &two, 3000), "Later(3000)");
-        assert_eq!(due((true, 5000, 2), &two, 3000), "Stream([1, 2])");
-        assert_eq!(due((true, 5000, 0), &two, 6000), "Stream([1, 2])");
-        assert_eq!(due((true, 0, 0), &two[..1], 1000), "Stream([1])");
+        let two = [
+            waiting(1, SteadyTime::from_millis(1000), true),
+            waiting(2, SteadyTime::from_millis(3000), true),
+        ];
+        assert_eq!(due((true, 5000, 0), &[], SteadyTime::from_millis(9)), "Nothing");
+        assert_eq!(due((true, 5000, 0), &two, SteadyTime::from_millis(3000)), "Later(3000)");
+        assert_eq!(due((true, 5000, 3), &two, SteadyTime::from_millis(3000)), "Later(3000)");
+        assert_eq!(due((true, 5000, 2), &two, SteadyTime::from_millis(3000)), "Stream([1, 2])");
+        assert_eq!(due((true, 5000, 0), &two, SteadyTime::from_millis(6000)), "Stream([1, 2])");
+        assert_eq!(due((true, 0, 0), &two[..1], SteadyTime::from_millis(1000)), "Stream([1])");
     }
 
     #[test]
     fn a_replica_without_diskless_support_gets_a_file_at_once() {
-        let mixed = [waiting(1, 1000, true), waiting(2, 1000, false), waiting(3, 1000, false)];
-        assert_eq!(due((true, 5000, 0), &mixed, 1000), "File([2, 3])");
-        assert_eq!(due((false, 5000, 0), &mixed, 1000), "File([1, 2, 3])");
+        let mixed = [
+            waiting(1, SteadyTime::from_millis(1000), true),
+            waiting(2, SteadyTime::from_millis(1000), false),
+            waiting(3, SteadyTime::from_millis(1000), false),
+        ];
+        assert_eq!(due((true, 5000, 0), &mixed, SteadyTime::from_millis(1000)), "File([2, 3])");
+        assert_eq!(due((false, 5000, 0), &mixed, SteadyTime::from_millis(1000)), "File([1, 2, 3])");
     }
 
     #[test]
     fn replicas_with_equal_requirements_share_a_snapshot() {
-        let mut all = [waiting(1, 1000, true), waiting(2, 2000, true), waiting(3, 1000, true)];
+        let mut all = [
+            waiting(1, SteadyTime::from_millis(1000), true),
+            waiting(2, SteadyTime::from_millis(2000), true),
+            waiting(3, SteadyTime::from_millis(1000), true),
+        ];
         all[1].request.wants.reader = ochre_engine::state::transfer::ReplicaVersion::Valkey91;
-        assert_eq!(due((true, 5000, 0), &all, 1000), "Later(5000)");
-        assert_eq!(due((true, 5000, 0), &all, 6000), "Stream([1, 3])");
-        assert_eq!(due((true, 5000, 0), &all[1..2], 7000), "Stream([2])");
-        assert_eq!(due((false, 0, 0), &all, 1000), "File([1, 3])");
+        assert_eq!(due((true, 5000, 0), &all, SteadyTime::from_millis(1000)), "Later(5000)");
+        assert_eq!(due((true, 5000, 0), &all, SteadyTime::from_millis(6000)), "Stream([1, 3])");
+        assert_eq!(due((true, 5000, 0), &all[1..2], SteadyTime::from_millis(7000)), "Stream([2])");
+        assert_eq!(due((false, 0, 0), &all, SteadyTime::from_millis(1000)), "File([1, 3])");
         // A replica that requests no keys is not delayed.
         all[1].request.wants.content = SnapshotContent::Functions;
-        assert_eq!(due((true, 5000, 0), &all, 2000), "File([2])");
+        assert_eq!(due((true, 5000, 0), &all, SteadyTime::from_millis(2000)), "File([2])");
     }
 }

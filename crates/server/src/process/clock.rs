@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{BootTime, Now, SteadyTime, Ticks, UnixTime};
 use ochre_os::time::{Stopwatch, date, since_boot};
 
 /// Maximum clock advance (about 30,000 years), so that arithmetic on milliseconds cannot overflow.
@@ -50,30 +50,31 @@ impl Clock {
 
     /// Nanoseconds since process start. Cheap to read.
     #[inline]
-    pub(crate) fn ticks_ns(&self) -> u64 {
+    pub(crate) fn ticks_ns(&self) -> Ticks {
         #[cfg(test)]
         if let Some(ns) = self.frozen_ns.get() {
             // The thread stops after it has read the time, which is old when it goes on.
             let ns = ns.load(Ordering::Relaxed);
             crate::testing::preemption_point();
-            return ns;
+            return Ticks::from_nanos(ns);
         }
-        self.stopwatch.elapsed_ns()
+        Ticks::from_nanos(self.stopwatch.elapsed_ns())
     }
 
-    /// Milliseconds on a clock that goes on while the machine is suspended.
-    pub(crate) fn boot_ms(&self) -> i64 {
+    /// Reads the clock that goes on while the machine is suspended.
+    pub(crate) fn boot_time(&self) -> BootTime {
         #[cfg(test)]
         if let Some(ns) = self.frozen_ns.get() {
-            return (ns.load(Ordering::Relaxed) / 1_000_000) as i64;
+            return BootTime::from_millis((ns.load(Ordering::Relaxed) / 1_000_000) as i64);
         }
-        since_boot().as_millis() as i64
+        BootTime::from_millis(since_boot().as_millis() as i64)
     }
 
     /// Samples both clocks for one event loop iteration.
     pub(crate) fn now(&self) -> Now {
         // If the thread is preempted between the two readings, the date counts as older than it is.
-        let mono_us = self.ticks_ns() / 1000;
+        let ticks = self.ticks_ns();
+        let mono_us = ticks.as_nanos() / 1000;
         let date = date();
         let steady = self.started + Duration::from_micros(mono_us);
         #[cfg(test)]
@@ -84,12 +85,12 @@ impl Clock {
         });
         let ahead = Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
         let date = date + ahead;
-        let steady_ms = (steady + ahead).as_millis() as i64;
+        let steady_ms = SteadyTime::from_millis((steady + ahead).as_millis() as i64);
         Now {
-            unix_ms: date.as_millis() as i64,
+            unix_ms: UnixTime::from_millis(date.as_millis() as i64),
             unix_us: date.as_micros() as u64,
             steady_ms,
-            mono_us,
+            ticks,
         }
     }
 }

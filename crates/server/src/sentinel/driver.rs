@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{MonoTime, Now};
 use ochre_base::trace::{self, Trace};
 use ochre_command::args::is;
 use ochre_config::snapshot::LogLevel;
@@ -115,7 +115,7 @@ impl Watcher {
 
     fn run(&self, engine: &Engine, mut poll: Poll) {
         let mut events = Events::with_capacity(256);
-        let mut next_tick = 0;
+        let mut next_tick = MonoTime::ZERO;
         let mut wait_ms = 0;
         loop {
             if let Err(error) = poll.poll(&mut events, Some(Duration::from_millis(wait_ms)))
@@ -206,12 +206,12 @@ impl Driver {
         self.engine.host.now()
     }
 
-    fn now_ms(&self) -> i64 {
-        (self.now().mono_us / 1000) as i64
+    fn now_ms(&self) -> MonoTime {
+        self.now().mono_ms()
     }
 
     /// Does the periodic work. Returns the time of the next call.
-    fn tick(&mut self) -> i64 {
+    fn tick(&mut self) -> MonoTime {
         let delay = self.machine.tick(self.now());
         self.perform();
         for (job, ending) in self.scripts.ended() {

@@ -9,6 +9,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use ochre_base::clock::MonoTime;
 use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
 use ochre_os::poll::{Registry, Token};
@@ -52,7 +53,7 @@ pub(super) struct Link {
     /// The remote address.
     addr: SocketAddr,
     /// Creation time, in milliseconds since process start.
-    began_ms: i64,
+    began_ms: MonoTime,
     parser: ReplyParser,
     input: Vec<u8>,
     output: Vec<u8>,
@@ -67,7 +68,7 @@ impl Link {
         connector: Option<&Connector>,
         registry: &Registry,
         token: Token,
-        now_ms: i64,
+        now_ms: MonoTime,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
         let addr = SocketAddr::new(ip, port);
@@ -124,7 +125,7 @@ impl Link {
     }
 
     /// Whether the handshake has timed out.
-    pub(super) fn is_overdue(&self, now_ms: i64) -> bool {
+    pub(super) fn is_overdue(&self, now_ms: MonoTime) -> bool {
         self.is_handshaking() && now_ms - self.began_ms > HANDSHAKE_MS
     }
 

@@ -11,6 +11,7 @@
 use std::io;
 use std::sync::Arc;
 
+use ochre_base::clock::SteadyTime;
 use ochre_config::Settings;
 use ochre_config::snapshot::{TlsSettings, TlsUser};
 use ochre_net::socket::Socket;
@@ -33,8 +34,8 @@ struct State {
     version: u64,
     /// Metadata of the files at the last read attempt.
     stamp: Option<Stamp>,
-    /// Time of the last file check, in Unix milliseconds.
-    checked_ms: i64,
+    /// Time of the last file check.
+    checked_ms: SteadyTime,
     /// A file check is in progress.
     is_checking: bool,
 }
@@ -164,7 +165,7 @@ impl Tls {
     }
 
     /// Checks the files for changes when due, on a separate thread.
-    pub(crate) fn reload_when_due(&'static self, settings: &TlsSettings, now_ms: i64) {
+    pub(crate) fn reload_when_due(&'static self, settings: &TlsSettings, now_ms: SteadyTime) {
         let interval_ms = settings.reload_interval_s.saturating_mul(1000);
         let wanted = wanted(settings);
         if interval_ms == 0 || !(wanted.acceptor || wanted.connector) {
@@ -173,7 +174,7 @@ impl Tls {
 
         let version = {
             let mut state = self.state();
-            if state.is_checking || now_ms.abs_diff(state.checked_ms) < interval_ms {
+            if state.is_checking || (now_ms - state.checked_ms).unsigned_abs() < interval_ms {
                 return;
             }
             state.is_checking = true;

@@ -4,9 +4,10 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use ochre_acl::User;
-use ochre_base::clock::{BootTime, Now};
+use ochre_base::clock::{BootTime, Now, Ticks};
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
@@ -93,7 +94,7 @@ impl Process {
             run_id,
             os: system_name(),
             executable: executable(),
-            started_s: shared.clock.now().steady_ms / 1000,
+            started_s: shared.clock.now().steady_ms.seconds(),
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
             address_space_max: crate::process::usage::address_space_max(),
@@ -162,7 +163,7 @@ impl Process {
         }
         // The AOF is off for up to a second after a full synchronization, or an fsync has failed.
         if self.aof.needs_rewrite() || engine.saves.state().rewrite_scheduled {
-            let claim = engine.saves.claim_urgently(Work::Rewrite, self.now().steady_ms / 1000);
+            let claim = engine.saves.claim_urgently(Work::Rewrite, self.now().steady_ms.seconds());
             self.aof.rewrite(engine, claim, After::Written, &|| self.clock.now());
         }
         self.aof.finish(engine)
@@ -177,7 +178,7 @@ impl Process {
         let clock = self.clock;
         let aof = self.aof;
         let rewrite = move |claim| aof.rewrite(engine, claim, after, &|| clock.now());
-        let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms / 1000, false);
+        let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms.seconds(), false);
         instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
 }
@@ -223,7 +224,7 @@ impl Host for Process {
 
 impl host::Clock for Process {
     #[inline]
-    fn ticks_ns(&self) -> u64 {
+    fn ticks_ns(&self) -> Ticks {
         self.clock.ticks_ns()
     }
 
@@ -232,11 +233,11 @@ impl host::Clock for Process {
     }
 
     fn boot_time(&self) -> BootTime {
-        BootTime::from_millis(self.clock.boot_ms())
+        self.clock.boot_time()
     }
 
-    fn sleep(&self, seconds: f64) {
-        thread::sleep(std::time::Duration::from_secs_f64(seconds));
+    fn sleep(&self, time: Duration) {
+        thread::sleep(time);
     }
 }
 
@@ -300,7 +301,7 @@ impl Storage for Process {
         let path = engine.settings().dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
-        let _loading = engine.loading.begin(now.steady_ms / 1000, size);
+        let _loading = engine.loading.begin(now.steady_ms.seconds(), size);
         load::load(engine, &path, now, load::Duplicates::Replaced).map(drop).map_err(|why| {
             log::warning(&format!("Error loading the DB: {why}"));
             LoadFailed

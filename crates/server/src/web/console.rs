@@ -18,6 +18,7 @@
 use std::sync::Arc;
 
 use ochre_acl::User;
+use ochre_base::clock::SteadyTime;
 use ochre_command::spec::{Flags, Special};
 use ochre_config::snapshot::WebPort;
 use ochre_config::table::TABLE;
@@ -155,7 +156,7 @@ impl Console {
         &mut self,
         request: &Request<'_>,
         peer: &Peer,
-        now_ms: i64,
+        now_ms: SteadyTime,
     ) -> Result<Arc<User>, Response> {
         let addr = &peer.addresses.0;
         self.attempts.check(addr, now_ms)?;

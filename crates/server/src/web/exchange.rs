@@ -8,6 +8,7 @@
 
 use std::io;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::memory::Uncounted;
 use ochre_console::http::{self, Parsed, Response};
 use ochre_net::socket::Socket;
@@ -71,12 +72,12 @@ pub(super) struct Exchange {
     /// The connection whose replies are relayed.
     server: Option<Outbox>,
     relayed: usize,
-    deadline_ms: i64,
+    deadline_ms: SteadyTime,
     buffers: Uncounted,
 }
 
 impl Exchange {
-    pub(super) fn new(socket: Socket, registry: &Registry, now_ms: i64) -> io::Result<Self> {
+    pub(super) fn new(socket: Socket, registry: &Registry, now_ms: SteadyTime) -> io::Result<Self> {
         Ok(Self {
             browser: Outbox::new(socket, Vec::new(), registry)?,
             request: Some(Vec::new()),
@@ -97,7 +98,7 @@ impl Exchange {
         &mut self,
         site: &mut S,
         registry: &Registry,
-        now_ms: i64,
+        now_ms: SteadyTime,
     ) -> io::Result<Progress> {
         if now_ms >= self.deadline_ms {
             return Ok(Progress::Done);
@@ -122,7 +123,7 @@ impl Exchange {
         chunk: &mut [u8],
         site: &mut S,
         registry: &Registry,
-        now_ms: i64,
+        now_ms: SteadyTime,
     ) -> io::Result<Progress> {
         let socket = &mut self.browser.socket;
         let input = self.request.get_or_insert_default();

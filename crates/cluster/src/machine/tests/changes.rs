@@ -212,7 +212,7 @@ fn a_reset_node_is_alone_and_can_join_again() {
 #[test]
 fn packets_from_unknown_senders_change_nothing() {
     let mut net = Net::cluster(1);
-    let unidentified = Machine::new(config(), None, 77, time(0)).unwrap();
+    let unidentified = Machine::new(config(), None, 77, time(MonoTime::from_millis(0))).unwrap();
     let before = net.opinion(0);
     let victim = net.id(1);
     let mut header = unidentified.header(0);

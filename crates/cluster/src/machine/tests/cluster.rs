@@ -355,7 +355,10 @@ fn messages_arrive_as_soon_as_two_nodes_know_each_other() {
                     == 3
             };
             while !net.hosts.iter().all(is_linked) {
-                assert!(net.now < 60_000, "the nodes do not find each other");
+                assert!(
+                    net.now < MonoTime::from_millis(60_000),
+                    "the nodes do not find each other"
+                );
                 net.pass(100);
             }
             for at in 0..4 {

@@ -6,6 +6,8 @@ mod file;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ochre_base::clock::{MonoTime, SteadyTime, Ticks, UnixTime};
+
 use super::*;
 use crate::input::Order;
 use crate::output::Answer;
@@ -36,7 +38,7 @@ struct Opinion {
 
 /// The simulated network and its nodes.
 struct Net {
-    now: Millis,
+    now: MonoTime,
     hosts: Vec<Host>,
     queue: VecDeque<Event>,
     /// These hosts cannot connect to each other.
@@ -52,13 +54,13 @@ enum Event {
     Asked(usize, String),
 }
 
-fn time(now: Millis) -> Now {
-    let ms = now + 1_000_000;
+fn time(now: MonoTime) -> Now {
+    let ms = now.as_millis() + 1_000_000;
     Now {
-        unix_ms: 1_797_000_000_000 + now,
-        steady_ms: 1_797_000_000_000 + now,
+        unix_ms: UnixTime::from_millis(1_797_000_000_000 + now.as_millis()),
+        steady_ms: SteadyTime::from_millis(1_797_000_000_000 + now.as_millis()),
         unix_us: 0,
-        mono_us: ms as u64 * 1000,
+        ticks: Ticks::from_nanos(ms as u64 * 1_000_000),
     }
 }
 
@@ -69,7 +71,8 @@ fn config() -> Config {
 impl Net {
     fn new(count: usize) -> Self {
         let host = |at: usize| Host {
-            machine: Machine::new(config(), None, at as u64 + 1, time(0)).unwrap(),
+            machine: Machine::new(config(), None, at as u64 + 1, time(MonoTime::from_millis(0)))
+                .unwrap(),
             ip: format!("10.0.0.{}", at + 1),
             is_up: true,
             facts: Facts { offset: 100, link_is_up: true, data_age: Some(0), ..Facts::default() },
@@ -83,7 +86,7 @@ impl Net {
             log: Vec::new(),
         };
         Self {
-            now: 0,
+            now: MonoTime::from_millis(0),
             hosts: (0..count).map(host).collect(),
             queue: VecDeque::new(),
             apart: Vec::new(),

@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_base::token;
 use ochre_cluster::view::Health;
 use ochre_cluster::{NodeId, View};
@@ -33,7 +34,7 @@ pub(super) struct Links {
     engine: &'static Engine,
     open: BTreeMap<NodeId, Box<dyn NodeLink>>,
     /// The monotonic time at which the command has arrived.
-    queued_at_ns: u64,
+    queued_at_ns: Ticks,
 }
 
 impl Drop for Links {
@@ -46,7 +47,7 @@ impl Drop for Links {
 }
 
 impl Links {
-    pub(super) fn new(engine: &'static Engine, queued_at_ns: u64) -> Self {
+    pub(super) fn new(engine: &'static Engine, queued_at_ns: Ticks) -> Self {
         Self { engine, open: BTreeMap::new(), queued_at_ns }
     }
 
@@ -63,7 +64,7 @@ impl Links {
         &mut self,
         requests: &[(NodeId, Request)],
         command: &[&[u8]],
-        deadline_ns: u64,
+        deadline_ns: Ticks,
     ) -> Result<Vec<Vec<u8>>> {
         token::poll()?;
         for (node, _) in requests {
@@ -106,7 +107,7 @@ impl Links {
         Ok(())
     }
 
-    fn connect(&self, node: NodeId, deadline_ns: u64) -> Result<Box<dyn NodeLink>> {
+    fn connect(&self, node: NodeId, deadline_ns: Ticks) -> Result<Box<dyn NodeLink>> {
         let host = &self.engine.host;
         while let Some((mut link, used_ns)) = self.with_contact(node, |contact| contact.idle.pop())
         {
@@ -135,7 +136,12 @@ impl Links {
         link.send(&bytes).map_err(|why| self.unreachable(node, why))
     }
 
-    fn receive(&self, node: NodeId, link: &mut dyn NodeLink, deadline_ns: u64) -> Result<Vec<u8>> {
+    fn receive(
+        &self,
+        node: NodeId,
+        link: &mut dyn NodeLink,
+        deadline_ns: Ticks,
+    ) -> Result<Vec<u8>> {
         loop {
             match link.receive(POLL_INTERVAL).map_err(|why| self.unreachable(node, why))? {
                 Some(Value::Bulk(answer) | Value::Status(answer)) => {

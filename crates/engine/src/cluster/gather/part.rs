@@ -129,7 +129,7 @@ fn compute(
 /// This node's slots within a scope. Fails if the node may have been replaced.
 fn layout(cx: &Context<'_>, scope: Option<Scope>) -> Result<Layout> {
     let engine = cx.engine;
-    if !engine.cluster.is_trusted((cx.worker.now.mono_us / 1000) as i64) {
+    if !engine.cluster.is_trusted(cx.worker.now.mono_ms()) {
         return Err(ReplyError::fixed("CLUSTERDOWN The cluster is down"));
     }
 

@@ -9,7 +9,9 @@
 //! move since that list, so a lapsed freeze cannot give a wrong result.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_base::plant;
 use ochre_cluster::NodeId;
 use ochre_command::parts::{Call, Cluster, Scope};
@@ -30,7 +32,7 @@ const MOVING: ReplyError =
 /// The time that a node gets beyond the command's limit, and the time for all attempts.
 const GRACE_NS: u64 = 2_000_000_000;
 /// The pause after a failed attempt, in which a change can spread on the bus.
-const PAUSE_S: f64 = 0.003;
+const PAUSE: Duration = Duration::from_millis(3);
 /// After so many attempts the freeze ends for a moment. Only the next SETSLOT may close a gap.
 const ATTEMPTS_PER_FREEZE: usize = 8;
 
@@ -80,7 +82,7 @@ impl Cluster for Coordinator {
             if attempt % ATTEMPTS_PER_FREEZE == 0 {
                 self.release();
             }
-            host.sleep(PAUSE_S);
+            host.sleep(PAUSE);
         }
         Err(MOVING)
     }
@@ -110,7 +112,7 @@ impl Cluster for Coordinator {
         let request =
             Request::Forward(Forward { db: self.db, request: call.request.to_vec(), is_resp3 });
         // The other coordinator's error for a silent node must arrive first.
-        let deadline_ns = self.deadline_ns(call).saturating_add(2 * GRACE_NS);
+        let deadline_ns = self.deadline_ns(call) + 2 * GRACE_NS;
         Ok(self.links.exchange(&[(parse_id(node)?, request)], call.args, deadline_ns)?.remove(0))
     }
 
@@ -135,12 +137,12 @@ impl Coordinator {
     }
 
     /// The monotonic time by which a node must have answered a call that is sent now.
-    fn deadline_ns(&self, call: Call<'_>) -> u64 {
+    fn deadline_ns(&self, call: Call<'_>) -> Ticks {
         let limit_ms = match call.timeout_ms {
             0 => self.engine.settings().cluster.node_timeout_ms.unsigned_abs(),
             limit_ms => limit_ms,
         };
-        limit_ms.saturating_mul(1_000_000).saturating_add(self.engine.host.ticks_ns() + GRACE_NS)
+        self.engine.host.ticks_ns() + GRACE_NS + limit_ms.saturating_mul(1_000_000)
     }
 
     fn run(

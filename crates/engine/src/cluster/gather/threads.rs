@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ochre_acl::{Grant, Request};
+use ochre_base::clock::Ticks;
 use ochre_base::memory::Working;
 use ochre_base::token::{Stop, Watch, Watched};
 use ochre_command::parts::Role;
@@ -83,7 +84,7 @@ pub fn tick(engine: &'static Engine) {
 
     let view = handle.view();
     state.contacts.lock().retain(|node, contact| {
-        contact.idle.retain(|(_, used_ns)| now_ns < used_ns + LINK_IDLE_NS);
+        contact.idle.retain(|(_, used_ns)| now_ns < *used_ns + LINK_IDLE_NS);
         // A replica is never asked again, so its refusal would stay.
         contact.refusing.take_if(|_| view.node(node).is_some_and(|it| it.is_replica));
         view.node(node).is_some()
@@ -91,7 +92,7 @@ pub fn tick(engine: &'static Engine) {
 
     for name in engine.services.all().iter().filter_map(|service| service.periodic_command()) {
         let Some(row) = engine.registry.resolve(&[name.as_bytes()]) else { continue };
-        state.periodic_due_ns.store(u64::MAX, SeqCst);
+        state.periodic_due_ns.store(Ticks::MAX, SeqCst);
         submit(
             engine,
             Job {
@@ -136,7 +137,7 @@ fn submit(engine: &'static Engine, job: Job) {
 }
 
 fn work(engine: &'static Engine, pool: &Pool) {
-    let mut worker = Worker::new(engine, 0, LazyFree::inline(), engine.host.ticks_ns());
+    let mut worker = Worker::new(engine, 0, LazyFree::inline(), engine.host.ticks_ns().as_nanos());
     while let Some(job) = next_job(engine, pool) {
         let _working = Working::begin();
         worker.begin_iteration(engine, engine.host.now());
@@ -213,7 +214,7 @@ fn finish(engine: &Engine, job: Job, result: Result<Output>) {
         reply.reply(Protocol::Resp2).owned_bulk(bytes);
     }
 
-    let time_ns = now_ns.saturating_sub(job.queued_at_ns);
+    let time_ns = now_ns - job.queued_at_ns;
     engine.send_to(
         &client.recipient,
         Message::Served { client: client.id, reply, time_ns, written_to: 0 },
@@ -228,7 +229,7 @@ struct JobWatch {
 }
 
 impl Watch for JobWatch {
-    fn now_ns(&self) -> u64 {
+    fn now_ns(&self) -> Ticks {
         self.engine.host.ticks_ns()
     }
 

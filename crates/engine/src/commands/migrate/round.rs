@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use ochre_command::Key;
 use ochre_command::data::Env;
@@ -40,7 +41,7 @@ const FOLLOWS: &str = "READONLY this server has become a replica while keys were
 const STOPS: &str = "ERR the server is shutting down";
 
 /// Polling interval, in seconds, while a write pause delays the deletion of migrated keys.
-const PAUSE_STEP_S: f64 = 0.01;
+const PAUSE_STEP: Duration = Duration::from_millis(10);
 
 impl Migration {
     /// Allows writes to the migration's keys again.
@@ -192,7 +193,7 @@ fn settle(
         match admit::blocking(engine, worker, Scope::Read(&keys), is_unpaused) {
             Some(locked) => break locked,
             None if engine.is_stopping() => return note_error(migration, Some(STOPS.to_owned())),
-            None => engine.host.sleep(PAUSE_STEP_S),
+            None => engine.host.sleep(PAUSE_STEP),
         }
     };
 

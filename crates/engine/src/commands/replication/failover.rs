@@ -91,7 +91,7 @@ fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<FailoverRequest> {
             if ms <= 0 {
                 return Err(ReplyError::fixed("ERR FAILOVER timeout must be greater than 0"));
             }
-            request.deadline_ms = Some(cx.worker.now.steady_ms.saturating_add(ms));
+            request.deadline_ms = Some(cx.worker.now.steady_ms + ms);
             at += 2;
         } else if is(word, "to") && request.target.is_none() && at + 2 < args.len() {
             let port = parse_i64(args[at + 2]).and_then(|port| u16::try_from(port).ok());

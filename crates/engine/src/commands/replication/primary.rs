@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::AtomicTime;
 use ochre_base::num::{parse_i64, parse_u64};
 use ochre_base::trace::{self, Trace};
 use ochre_command::args::is;
@@ -253,7 +254,7 @@ fn become_replica(
         in_bulk: false.into(),
         acknowledged: offset.into(),
         synced: 0.into(),
-        acknowledged_ms: cx.worker.now.steady_ms.into(),
+        acknowledged_ms: AtomicTime::new(cx.worker.now.steady_ms),
         acknowledges,
         has_loaded: from.is_some().into(),
         has_aof: false.into(),

@@ -16,6 +16,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadyTime;
 use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags, Special};
@@ -110,7 +111,7 @@ fn names_granted(paused: &Paused, row: &Row, args: &[&[u8]]) -> bool {
     found
 }
 
-fn names_paused(paused: &Paused, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {
+fn names_paused(paused: &Paused, now_ms: SteadyTime, row: &Row, args: &[&[u8]]) -> bool {
     // A script may write keys that it does not declare.
     let anywhere =
         row.spec.flags.contains(Flags::WRITE) && row.spec.flags.intersects(Flags::BEYOND_KEYS);

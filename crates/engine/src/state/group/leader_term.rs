@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
-use ochre_base::clock::{AtomicBootTime, BootTime, Millis};
+use ochre_base::clock::{AtomicTime, BootTime, Millis};
 use ochre_base::plant;
 use ochre_base::slot::SLOTS;
 use ochre_cluster::SlotSet;
@@ -34,13 +34,13 @@ pub struct LeaderTerm {
     /// The end of the log before the term.
     start_offset: u64,
     /// The last time at which a majority has had the whole log, or has got more of it.
-    pub(crate) progress_at: AtomicBootTime,
+    pub(crate) progress_at: AtomicTime<BootTime>,
     /// A majority has the log up to this offset.
     pub(crate) commit_offset: AtomicU64,
     /// The number of databases that all members have.
     pub(crate) databases: AtomicU16,
     /// The end of the lease.
-    pub(crate) lease_until: AtomicBootTime,
+    pub(crate) lease_until: AtomicTime<BootTime>,
     /// The commit offset will not rise any more.
     pub(crate) is_over: AtomicBool,
     /// The end of the log before it has begun to take another server's stream.
@@ -56,9 +56,9 @@ impl LeaderTerm {
             term,
             start_offset,
             databases: u16::MAX.into(),
-            progress_at: AtomicBootTime::new(BootTime::LONG_AGO),
+            progress_at: AtomicTime::new(BootTime::MIN),
             commit_offset: 0.into(),
-            lease_until: AtomicBootTime::new(BootTime::LONG_AGO),
+            lease_until: AtomicTime::new(BootTime::MIN),
             is_over: false.into(),
             last_offset: OPEN.into(),
             served: (0..if is_in_cluster { SLOTS } else { 0 }).map(|_| false.into()).collect(),

@@ -4,7 +4,7 @@
 //! SET is logged with an absolute expiry, without GET and comparisons. A value whose expiry has
 //! passed already is not stored; a key that was there is deleted.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::is;
 use ochre_command::data::Class;
@@ -159,7 +159,7 @@ pub(crate) fn store(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,
     value: &[u8],
-    expiry: Option<Millis>,
+    expiry: Option<UnixTime>,
     keep: bool,
 ) {
     if expiry.is_some_and(|at| at <= ctx.expiry_now()) {
@@ -180,7 +180,7 @@ pub(crate) fn store(
     if let Some(at) = expiry {
         ctx.data.notify(key, Class::Generic, "expire");
         let mut buffer = [0; I64_TEXT_MAX];
-        let at = format_i64(at, &mut buffer);
+        let at = format_i64(at.as_millis(), &mut buffer);
         ctx.data.effect([b"SET", key.name, value, b"PXAT", at].into_iter());
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::SteadyTime;
 use ochre_base::memory::Uncounted;
 use ochre_base::token;
 use ochre_command::outcome::Result;
@@ -22,7 +22,7 @@ pub(crate) struct Waiting {
     pub(crate) pipeline: Pipeline,
     pub(crate) paging: Paging,
     /// The steady time of the last read.
-    pub(crate) used_ms: Millis,
+    pub(crate) used_ms: SteadyTime,
     /// The pipeline's memory, which eviction cannot free.
     pub(crate) size: Uncounted,
 }
@@ -59,7 +59,7 @@ impl Cursors {
     }
 
     /// Drops the cursors that have been idle for too long.
-    pub(crate) fn expire(&self, now_ms: Millis) {
+    pub(crate) fn expire(&self, now_ms: SteadyTime) {
         self.drop_if(|_, cursor| now_ms - cursor.used_ms > cursor.paging.idle_max_ms);
     }
 

@@ -1,5 +1,6 @@
 //! FT.AGGREGATE and FT.CURSOR.
 
+use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::memory::{self, Uncounted};
 use ochre_base::num::parse_u64;
 use ochre_base::token;
@@ -50,7 +51,7 @@ fn node_tag(id: &str) -> Option<u64> {
 fn begin(
     ctx: &mut Ctx<'_>,
     at: usize,
-    profiled_since_ns: Option<u64>,
+    profiled_since_ns: Option<Ticks>,
 ) -> Result<Option<(Pipeline, Option<Paging>)>> {
     service(ctx)?.cursors.expire(ctx.now().steady_ms);
     let index = queried(ctx)?;
@@ -82,7 +83,7 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let size = Uncounted::new((memory::of_thread() - before).max(0) as usize);
-    write_page(ctx, id, Waiting { pipeline, paging, used_ms: 0, size })
+    write_page(ctx, id, Waiting { pipeline, paging, used_ms: SteadyTime::ZERO, size })
 }
 
 /// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
@@ -113,7 +114,7 @@ fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
     let before = held(ctx);
     if let Err(error) = cursor.pipeline.advance(&mut ctx.data, cursor.paging.count) {
         // A client that knows the id can read on after a failover.
-        if error.is_redirection() && cursor.used_ms != 0 {
+        if error.is_redirection() && cursor.used_ms != SteadyTime::ZERO {
             service(ctx)?.cursors.put(id, cursor)?;
         }
         return Err(error);

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ochre_base::clock::Ticks;
 use ochre_base::num::parse_u64;
 use ochre_command::outcome::Result;
 use ochre_command::spec::{Categories, CommandSpec};
@@ -381,7 +382,7 @@ fn find_lists(
     Ok(Some([by_text.merge(ctx, texts, None), by_vector.merge(ctx, vectors, None)]))
 }
 
-fn write_results(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, warnings: &[String], began_ns: u64) {
+fn write_results(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, warnings: &[String], began_ns: Ticks) {
     let reply = &mut ctx.reply;
     let (total, count) = pipeline.counts();
     reply.map(4);

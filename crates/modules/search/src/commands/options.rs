@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::Ticks;
 use ochre_base::compat::Compat;
 use ochre_base::module_settings::ModuleSettings;
 use ochre_base::token;
@@ -43,7 +44,7 @@ pub(crate) struct QueryOptions<'a> {
     /// WITHCOUNT gives true, and WITHOUTCOUNT false.
     pub(crate) counts: Option<bool>,
     /// See [`Request::profiled_since_ns`].
-    pub(crate) profiled_since_ns: Option<u64>,
+    pub(crate) profiled_since_ns: Option<Ticks>,
     /// The whole command, in a cluster.
     pub(crate) cluster_command: Option<&'a [&'a [u8]]>,
     is_part: bool,

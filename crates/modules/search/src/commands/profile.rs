@@ -8,6 +8,7 @@
 //! Redis Stack   [results, [[name, value]..]]                      {the results' pairs, profile}
 //! ```
 
+use ochre_base::clock::Ticks;
 use ochre_base::compat::Compat;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
@@ -34,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] =
 /// The profile of a command, which its handler fills in.
 pub(super) struct Profiling {
     /// The monotonic time at which the command began.
-    pub(super) began_ns: u64,
+    pub(super) began_ns: Ticks,
     has_shards: bool,
     /// For each query, the profile of each part. FT.HYBRID has two queries.
     queries: Vec<Vec<Profile>>,

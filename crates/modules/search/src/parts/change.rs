@@ -8,7 +8,7 @@
 //!                 sends the catalog to all, and replies when all have it            after a failure it may still spread
 //! ```
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, SteadyTime};
 use ochre_command::parts::{Call, Role};
 use ochre_command::spec::Handler;
 use ochre_command::wire::{self, MALFORMED};
@@ -61,7 +61,7 @@ pub(crate) struct LastChange {
     reply: Vec<u8>,
     revision: Revision,
     /// The steady time of the change, and the IDs of the nodes that have forwarded it.
-    at_ms: Millis,
+    at_ms: SteadyTime,
     senders: Vec<String>,
 }
 
@@ -228,7 +228,11 @@ fn make(
 /// The revision that this node gives to a change of `base`.
 pub(super) fn next_revision(ctx: &Ctx<'_>, base: Revision) -> Revision {
     let epoch = base.epoch.max(ctx.data.env.server.topology().me.epoch);
-    Revision { epoch, changes: base.changes.saturating_add(1), unix_ms: ctx.now().unix_ms }
+    Revision {
+        epoch,
+        changes: base.changes.saturating_add(1),
+        unix_ms: ctx.now().unix_ms.as_millis(),
+    }
 }
 
 /// Runs the ordinary handler on the catalog owner. The answer has the reply and the new catalog.

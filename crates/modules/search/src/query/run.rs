@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
-use ochre_base::clock::{Millis, has_expired};
+use ochre_base::clock::{UnixTime, has_expired};
 use ochre_base::compat::Compat;
 use ochre_base::token::{self, Deadline};
 use ochre_command::{wire_enum, wire_struct};
@@ -80,7 +80,7 @@ pub(crate) struct IndexView<'a> {
     pub(crate) contents: &'a Contents,
     pub(crate) hidden: &'a Hidden,
     /// Documents that have expired by this time are left out.
-    pub(crate) now: Millis,
+    pub(crate) now: UnixTime,
     /// The index has all writes up to this goal.
     pub(crate) as_of: Option<Place>,
     /// Ties go by name, because the writes of different nodes have no order.

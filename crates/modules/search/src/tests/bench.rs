@@ -1,5 +1,6 @@
 //! Runs commands on a private keyspace with its search service, without an engine or threads.
 
+use ochre_base::clock::UnixTime;
 use ochre_command::data::{Data, Env};
 use ochre_command::module::Service;
 use ochre_command::pending::PendingEffects;
@@ -67,7 +68,7 @@ impl Bench {
         let limits = Limits::default();
         let env = Env {
             server: &self.services,
-            ..Env::for_test(self.shards, &self.log, &limits, self.now_ms)
+            ..Env::for_test(self.shards, &self.log, &limits, UnixTime::from_millis(self.now_ms))
         };
         let mut out = Vec::new();
         let locked = &mut self.shards.lock_all();

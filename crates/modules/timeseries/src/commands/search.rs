@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::UnixTime;
 use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::parts::{Call, Scope};
@@ -154,7 +154,7 @@ fn candidates<'d>(db: &'d Db, matchers: &mut [Vec<u64>]) -> Vec<&'d [u8]> {
     names
 }
 
-fn live_series<'d>(db: &'d Db, name: &[u8], now: Millis) -> Option<&'d Series> {
+fn live_series<'d>(db: &'d Db, name: &[u8], now: UnixTime) -> Option<&'d Series> {
     let key = Key::new(name);
     let is_live = db.entry(db.find(key)?).is_live(now);
     if is_live { db.module_value(key)?.get() } else { None }

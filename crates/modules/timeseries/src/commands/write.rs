@@ -156,7 +156,7 @@ fn live_for_add(data: &mut Data<'_>, key: Key<'_>) -> Result<Option<Live>> {
 pub(super) fn add(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let options = Options::new(ctx, 4);
-    let sample = options::sample(ctx.arg(2), ctx.arg(3), ctx.now().unix_ms)?;
+    let sample = options::sample(ctx.arg(2), ctx.arg(3), ctx.now().unix_ms.as_millis())?;
     let (live, mut policy, mut words) = match live_for_add(&mut ctx.data, key)? {
         Some(live) => (live, options.policy("ON_DUPLICATE")?, Vec::new()),
         // An empty series refuses no sample.
@@ -183,7 +183,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
         return Err(wrong_arity(ctx.name()));
     };
 
-    let now = ctx.now().unix_ms;
+    let now = ctx.now().unix_ms.as_millis();
     let mut logged = vec![Cow::Borrowed(ctx.arg(0))];
     let flush = |data: &mut Data<'_>, logged: &mut Vec<Cow<'_, [u8]>>| {
         if logged.len() > 1 {
@@ -238,7 +238,7 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
 
     let amount = parse_f64(ctx.arg(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
     let word = options.word("TIMESTAMP")?.filter(|word| word != b"*");
-    let time = word.map_or(Some(ctx.now().unix_ms), options::time).ok_or(BAD_TIME)?;
+    let time = word.map_or(Some(ctx.now().unix_ms.as_millis()), options::time).ok_or(BAD_TIME)?;
 
     let last = ctx.data.peek_module(key)?.and_then(|series: &Series| series.samples().last());
     let last = last.unwrap_or_default();

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use ochre_base::clock::has_expired;
+use ochre_base::clock::{UnixTime, has_expired};
 use ochre_disk::File;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
@@ -127,7 +127,7 @@ pub(super) fn check<R: Read, W: Write>(
 
 fn count<W: Write>(
     item: Item,
-    now_ms: i64,
+    now_ms: UnixTime,
     offset: u64,
     counts: &mut Counts,
     report: &mut Report<W>,
@@ -147,7 +147,7 @@ fn count<W: Write>(
             counts.keys += 1;
             if let Some(at) = loaded.meta.expire_at_ms {
                 counts.expires += 1;
-                counts.expired += u64::from(has_expired(at, now_ms));
+                counts.expired += u64::from(has_expired(UnixTime::from_millis(at), now_ms));
             }
         }
         Item::Resize { .. } | Item::SlotInfo { .. } | Item::SlotImport { .. } | Item::End => {}

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_config::{Config, Environment, Settings, parse};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
@@ -107,7 +108,7 @@ fn obey(mut event_loop: EventLoop, orders: Receiver<Order>, reports: Sender<Repo
             }
             Order::Run(after) => {
                 event_loop.io.poll(&mut events, Duration::ZERO).unwrap();
-                if events.is_empty() && clock.ticks_ns() < wakes_at_ns {
+                if events.is_empty() && clock.ticks_ns() < Ticks::from_nanos(wakes_at_ns) {
                     report = Report::Asleep;
                 } else {
                     stop_after(after);
@@ -117,7 +118,8 @@ fn obey(mut event_loop: EventLoop, orders: Receiver<Order>, reports: Sender<Repo
             }
         }
         if report == Report::Done && event_loop.has_loop() {
-            wakes_at_ns = clock.ticks_ns() + event_loop.prepare_to_sleep().as_nanos() as u64;
+            wakes_at_ns =
+                (clock.ticks_ns() + event_loop.prepare_to_sleep().as_nanos() as u64).as_nanos();
         }
         if reports.send(report).is_err() {
             return;

@@ -11,7 +11,7 @@ use std::io::{self, BufReader, Read, Seek, Write};
 use std::path::Path;
 
 use ochre_aof::notes::Sealer;
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, UnixTime};
 use ochre_base::compat::Predecessor;
 use ochre_base::memory::Working;
 use ochre_disk::{File, Replacement, Temporary};
@@ -72,7 +72,7 @@ pub(crate) fn translate(
     let source = BufReader::new(File::open(snapshot.path())?);
     let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
 
-    let head = Head { written_s: now.unix_ms / 1000, predecessor: engine.saves.predecessor() };
+    let head = Head { written_s: now.unix_ms.seconds(), predecessor: engine.saves.predecessor() };
     let mut target = Target {
         file: Temporary::create(path)?,
         sealer: Sealer::default(),
@@ -94,9 +94,15 @@ pub(crate) fn translate(
                     LoadedValue::Int(number) => ValueRef::Int(*number),
                     LoadedValue::Whole(value) => value.into(),
                 };
-                rewrite::commands(&key.key, value, key.meta.expire_at_ms, dialect, &mut |words| {
-                    target.push(words);
-                });
+                rewrite::commands(
+                    &key.key,
+                    value,
+                    key.meta.expire_at_ms.map(UnixTime::from_millis),
+                    dialect,
+                    &mut |words| {
+                        target.push(words);
+                    },
+                );
             }
             Item::End => break,
             _ => {}

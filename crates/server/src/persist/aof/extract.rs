@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
+use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Databases, KeyFlags};
@@ -402,7 +403,7 @@ impl Extractor<'_> {
                 ),
             };
             let db = self.later.number(origin, END).to_string();
-            let expiry = entry.expiry.unwrap_or(0).to_string();
+            let expiry = entry.expiry.map_or(0, UnixTime::as_millis).to_string();
             push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), &payload]);
         }
         line

@@ -171,7 +171,7 @@ impl State {
                 error
             }
             Failure::Write(error) => {
-                let now_s = engine.host.now().steady_ms / 1000;
+                let now_s = engine.host.now().steady_ms.seconds();
                 if now_s - self.warned_s >= WARN_INTERVAL_S {
                     self.warned_s = now_s;
                     log::warning(&format!("Error writing to the AOF file: {why}"));

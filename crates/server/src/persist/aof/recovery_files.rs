@@ -335,7 +335,7 @@ pub(crate) fn remove_expired(engine: &Engine, aof: &Aof) {
     follow(&aof.state(), engine);
 
     let runtime = engine.runtime();
-    let now_s = engine.host.now().unix_ms / 1000;
+    let now_s = engine.host.now().unix_ms.seconds();
     let mut staying = Vec::new();
     for (deletion, files) in all {
         let age_s = now_s - deletion.last_s;

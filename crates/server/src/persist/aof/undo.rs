@@ -433,7 +433,7 @@ impl Transfer {
                 Err(why) => phrase!("Recovery failed after {0} keys: {1}", restored, why),
             };
             log::warning(&text.to_string());
-            let unix_s = self.engine.host.now().unix_ms / 1000;
+            let unix_s = self.engine.host.now().unix_ms.seconds();
             self.engine.diagnostics.events.lock().add(unix_s, Kind::Deletion, text, who);
         }
         self.job.outcome = Some(outcome.map_err(|error| error.to_string()));

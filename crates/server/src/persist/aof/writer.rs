@@ -154,7 +154,7 @@ impl Writer {
         if settings.aof_timestamps {
             // The clock is read after the log, so that no command is dated before it ran. Recovery
             // to a point in time relies on that.
-            let now_s = engine.host.now().unix_ms / 1000;
+            let now_s = engine.host.now().unix_ms.seconds();
             if std::mem::replace(&mut self.noted_s, now_s) != now_s {
                 head.extend(notes::time(now_s));
             }

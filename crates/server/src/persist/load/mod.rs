@@ -27,7 +27,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ochre_base::clock::{Now, has_expired};
+use ochre_base::clock::{Now, UnixTime, has_expired};
 use ochre_base::compat::Predecessor;
 use ochre_command::module::AUX_PREFIX;
 use ochre_disk::{self as disk, File};
@@ -150,7 +150,7 @@ pub(crate) fn at_start(
 
 /// Formats an elapsed time as seconds with three decimals.
 pub(crate) fn seconds_since(began: Now, ended: Now) -> String {
-    let ms = (ended.mono_us.saturating_sub(began.mono_us)) / 1000;
+    let ms = (ended.ticks - began.ticks) / 1_000_000;
     format!("{}.{:03}", ms / 1000, ms % 1000)
 }
 
@@ -378,7 +378,7 @@ fn log_aux_field(engine: &Engine, now: Now, family: Family, item: Item) {
             log::notice(&format!("Loading RDB produced by Valkey version {text}"));
         }
         (b"ctime", Ok(written_s)) => {
-            let age = (now.unix_ms / 1000).saturating_sub(written_s).max(0);
+            let age = (now.unix_ms.seconds()).saturating_sub(written_s).max(0);
             log::notice(&format!("RDB age {age} seconds"));
         }
         (b"used-mem", Ok(bytes)) => {
@@ -462,7 +462,7 @@ impl Decoder<'_> {
             let is_past = loaded
                 .meta
                 .expire_at_ms
-                .is_some_and(|at| has_expired(at, self.options.now.unix_ms));
+                .is_some_and(|at| has_expired(UnixTime::from_millis(at), self.options.now.unix_ms));
             if is_past && !self.options.keep_expired {
                 expired += 1;
                 if let Some(all) = self.options.expired {
@@ -530,7 +530,7 @@ impl Decoder<'_> {
         let mut text = Vec::new();
         let mut value = new_value(value, &mut text);
         self.engine.shards.compression.prepare(db, &mut value);
-        db.put(key, slot, value, meta.expire_at_ms, access);
+        db.put(key, slot, value, meta.expire_at_ms.map(UnixTime::from_millis), access);
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ochre_base::clock::Ticks;
 use ochre_engine::engine::Engine;
 use ochre_os::thread;
 
@@ -26,7 +27,7 @@ pub(crate) struct Pace {
     version: u64,
     /// Keys loaded since the last one-microsecond delay.
     keys: u64,
-    logged_ns: u64,
+    logged_ns: Ticks,
 }
 
 impl Pace {
@@ -68,7 +69,7 @@ impl Pace {
         loop {
             self.check_running()?;
             // The sleep is divided into steps, so that a shutdown or CONFIG SET ends it early.
-            let left = until.saturating_sub(self.engine.host.ticks_ns());
+            let left = until - self.engine.host.ticks_ns();
             if left == 0 || !self.waits() {
                 return Ok(());
             }

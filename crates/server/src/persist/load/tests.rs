@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ochre_aof::manifest::Manifest;
 use ochre_base::cases;
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
 use ochre_base::rng::Rng;
 use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::engine::Engine;
@@ -66,10 +66,10 @@ pub(crate) fn server() -> &'static Engine {
 
 pub(crate) fn now() -> Now {
     Now {
-        unix_ms: 1_800_000_000_000,
-        steady_ms: 1_800_000_000_000,
+        unix_ms: UnixTime::from_millis(1_800_000_000_000),
+        steady_ms: SteadyTime::from_millis(1_800_000_000_000),
         unix_us: 1_800_000_000_000_000,
-        mono_us: 0,
+        ticks: Ticks::ZERO,
     }
 }
 

@@ -63,7 +63,7 @@ impl Host for Box<Running> {
         }
 
         let now = self.engine.host.ticks_ns();
-        if now.saturating_sub(*self.started_ns.get_or_insert(now)) < SLOW_NS {
+        if (now - *self.started_ns.get_or_insert(now)) < SLOW_NS {
             return Tick::Continue;
         }
 

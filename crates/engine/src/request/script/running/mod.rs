@@ -26,6 +26,7 @@ mod watch;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ochre_base::clock::Ticks;
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
 use ochre_base::token::{self, Phase, Stop, Watched};
@@ -110,7 +111,7 @@ pub(crate) struct Running {
     name: Vec<u8>,
     command: Words,
     /// Time of the first command or interrupt. Setting it lazily saves a clock read.
-    started_ns: Option<u64>,
+    started_ns: Option<Ticks>,
     /// Monitors the script's run time. Created once the script is slow, or calls a command that may
     /// be slow.
     watch: Option<Arc<ScriptWatch>>,
@@ -466,8 +467,8 @@ impl Running {
     }
 
     /// Records a script's command in the statistics, like a client's command.
-    fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
-        let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
+    fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: Ticks, replied: usize) {
+        let time = self.engine.host.ticks_ns() - since_ns;
         let mut cx = self.cx();
         if cx.counts_slots() {
             cx.note_slots(row, args);

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::Ticks;
 use ochre_base::token::{Stop, Watch};
 
 use crate::engine::Engine;
@@ -22,9 +23,9 @@ pub(super) struct ScriptWatch {
 
 impl ScriptWatch {
     /// Updates the script's state for this time. Returns the reason to stop it, if there is one.
-    pub(super) fn poll_at(&self, now_ns: u64) -> Option<Stop> {
+    pub(super) fn poll_at(&self, now_ns: Ticks) -> Option<Stop> {
         let Self { engine, slow, threshold_ms } = self;
-        let elapsed_ns = now_ns.saturating_sub(slow.since_ns);
+        let elapsed_ns = now_ns - slow.since_ns;
         if elapsed_ns >= SLOW_NS && !slow.is_listed.swap(true, Ordering::Relaxed) {
             self.become_slow();
         }
@@ -73,7 +74,7 @@ impl ScriptWatch {
 }
 
 impl Watch for ScriptWatch {
-    fn now_ns(&self) -> u64 {
+    fn now_ns(&self) -> Ticks {
         self.engine.host.ticks_ns()
     }
 
