@@ -6,12 +6,25 @@
 //! |---|---|---|
 //! | [`UnixTime`] | the wall clock, which an operator or NTP can step | TTLs and dates |
 //! | [`SteadyTime`] | the date at the server's start, plus the time since | timeouts |
+//! | [`SteadySecond`] | the same in whole seconds | the ages of clients, saves and migrations |
 //! | [`BootTime`] | monotonic, and goes on while the machine is suspended | the leases of a group |
 //! | [`MonoTime`] | monotonic, from the server's start | the cluster's and the sentinel's timers |
 //! | [`Ticks`] | the same in nanoseconds | measuring and pacing work |
 //!
 //! The difference of two readings is a length of time, in [`Millis`] or [`Nanos`]. All arithmetic saturates.
 //! Only a clock, a file format or the protocol should convert between a reading and a number.
+//!
+//! ```
+//! # let now = ochre_base::clock::Now::default();
+//! let deadline = now.steady_ms + 500;
+//! assert_eq!(deadline - now.steady_ms, 500);
+//! ```
+//!
+//! ```compile_fail,E0308
+//! # let now = ochre_base::clock::Now::default();
+//! let deadline = now.steady_ms + 500;
+//! assert!(now.unix_ms < deadline);
+//! ```
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -74,11 +87,21 @@ impl<C> Time<C> {
     pub fn checked_add(self, ms: Millis) -> Option<Self> {
         self.0.checked_add(ms).map(Self::from_millis)
     }
+}
 
-    /// The whole seconds since the clock's zero.
+impl UnixTime {
+    /// The whole seconds since 1970, as replies and files show a date.
     #[inline]
     pub const fn seconds(self) -> i64 {
         self.0 / 1000
+    }
+}
+
+impl SteadyTime {
+    /// The second in which this time lies.
+    #[inline]
+    pub const fn second(self) -> SteadySecond {
+        SteadySecond(self.0 / 1000)
     }
 }
 
@@ -157,6 +180,62 @@ impl<C> AtomicTime<Time<C>> {
     pub fn replace(&self, old: Time<C>, new: Time<C>) -> Result<(), Time<C>> {
         let result = self.0.compare_exchange(old.0, new.0, Ordering::SeqCst, Ordering::SeqCst);
         result.map(drop).map_err(Time::from_millis)
+    }
+}
+
+/// [`SteadyTime`] in whole seconds, for the ages that Redis counts in seconds. A difference is in seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SteadySecond(i64);
+
+impl SteadySecond {
+    /// A second before all readings.
+    pub const ZERO: Self = Self(0);
+
+    /// Wraps a number of seconds since the clock's zero.
+    pub const fn from_seconds(seconds: i64) -> Self {
+        Self(seconds)
+    }
+
+    /// The seconds since the clock's zero.
+    pub const fn as_seconds(self) -> i64 {
+        self.0
+    }
+}
+
+impl Add<i64> for SteadySecond {
+    type Output = Self;
+
+    fn add(self, seconds: i64) -> Self {
+        Self(self.0.saturating_add(seconds))
+    }
+}
+
+impl Sub for SteadySecond {
+    type Output = i64;
+
+    #[inline]
+    fn sub(self, earlier: Self) -> i64 {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
+impl AtomicTime<SteadySecond> {
+    /// Reads the second.
+    #[inline]
+    pub fn load(&self, order: Ordering) -> SteadySecond {
+        SteadySecond(self.0.load(order))
+    }
+
+    /// Sets the second.
+    #[inline]
+    pub fn store(&self, second: SteadySecond, order: Ordering) {
+        self.0.store(second.0, order);
+    }
+}
+
+impl From<SteadySecond> for AtomicTime<SteadySecond> {
+    fn from(second: SteadySecond) -> Self {
+        Self(AtomicI64::new(second.0), PhantomData)
     }
 }
 
@@ -250,9 +329,9 @@ impl Now {
         MonoTime::from_millis((self.ticks.0 / 1_000_000) as i64)
     }
 
-    /// Converts a steady time to a Unix time, both in seconds.
-    pub fn date_s(&self, steady_s: i64) -> i64 {
-        steady_s + (self.unix_ms.0 - self.steady_ms.0 + 500).div_euclid(1000)
+    /// Converts a steady time to whole seconds since 1970.
+    pub fn date_s(&self, steady_s: SteadySecond) -> i64 {
+        steady_s.0 + (self.unix_ms.0 - self.steady_ms.0 + 500).div_euclid(1000)
     }
 
     /// The reading of the monotonic clock at which `unix_ms` stops being right.

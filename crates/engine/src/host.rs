@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_acl::User;
-use ochre_base::clock::{BootTime, Now, Ticks};
+use ochre_base::clock::{BootTime, Now, SteadySecond, Ticks};
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
@@ -251,7 +251,7 @@ pub struct Facts {
     /// Path of the executable.
     pub executable: String,
     /// Start of the process in steady seconds.
-    pub started_s: i64,
+    pub started_s: SteadySecond,
     /// TCP port.
     pub port: u16,
     /// Listening addresses, formatted like `name=tcp,bind=127.0.0.1,port=6379`.

@@ -288,7 +288,7 @@ fn log_denial(
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
 
     let mut client = String::new();
-    describe(engine, info, now.steady_ms.seconds(), &mut client);
+    describe(engine, info, now.steady_ms.second(), &mut client);
     let now = now.unix_ms;
 
     let entry = Entry {

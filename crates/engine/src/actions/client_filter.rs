@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::mem::discriminant;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadySecond;
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
@@ -179,7 +180,7 @@ impl Filter {
     }
 
     /// Whether a client meets all conditions; `now` in Unix seconds.
-    pub(crate) fn accepts(&self, info: &ClientInfo, now: i64) -> bool {
+    pub(crate) fn accepts(&self, info: &ClientInfo, now: SteadySecond) -> bool {
         self.skip != Some(info.id)
             && self.rules.iter().all(|rule| holds(&rule.test, info, now) != rule.negated)
     }
@@ -239,7 +240,7 @@ fn kind(value: &[u8]) -> Result<Kind> {
     }
 }
 
-fn holds(test: &Test, info: &ClientInfo, now: i64) -> bool {
+fn holds(test: &Test, info: &ClientInfo, now: SteadySecond) -> bool {
     match test {
         Test::Id(ids) => ids.contains(&info.id),
         Test::Addr(addr) => info.addr.as_bytes() == addr,
@@ -315,7 +316,7 @@ fn flags_of(info: &ClientInfo) -> String {
 }
 
 /// Appends a client's CLIENT LIST line. `now` is in seconds of the steady clock.
-pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut String) {
+pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: SteadySecond, out: &mut String) {
     let load = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
     let names = info.names();
     let row = info.last_row.load(Ordering::Relaxed);

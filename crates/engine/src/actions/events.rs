@@ -116,7 +116,10 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
 
     // A flush has freed its memory already.
     let recorder = engine.diagnostics.recorder.lock();
-    let before = recorder.samples(1, now.steady_ms.seconds() - 3).map(|sample| sample.memory).max();
+    let before = recorder
+        .samples(1, now.steady_ms.second().as_seconds() - 3)
+        .map(|sample| sample.memory)
+        .max();
     drop(recorder);
     new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
 

@@ -106,7 +106,7 @@ impl Context<'_> {
         let calls = &worker.calls[worker.calls_attributed..];
         if let Some((row, _)) = calls.last() {
             info.last_row.store(row + 1, Ordering::Relaxed);
-            info.last_seen.store(worker.now.steady_ms.seconds(), Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms.second(), Ordering::Relaxed);
             ClientInfo::add(&info.commands, calls.len() as u64);
         }
         worker.calls_attributed = worker.calls.len();

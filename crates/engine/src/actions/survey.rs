@@ -56,7 +56,7 @@ pub fn survey(engine: &Engine, reach: Reach<'_>) -> Survey {
 /// Does the costly part of the census, and keeps the numbers of busy shards recent. One event loop
 /// calls it once a second.
 pub(crate) fn renew(engine: &Engine, now: ochre_base::clock::Now) {
-    engine.shards.sample_ttls((now.steady_ms.seconds()) as usize, now.unix_ms);
+    engine.shards.sample_ttls(now.steady_ms.second().as_seconds() as usize, now.unix_ms);
     let view = engine.cluster.handle().map(|handle| handle.view());
     for id in engine.shards.uncounted(view.as_ref().map(|view| &view.elsewhere)) {
         engine.shards.try_recount(id, now.unix_ms);

@@ -26,6 +26,7 @@
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 
+use ochre_base::clock::SteadySecond;
 use ochre_cluster::view::Health;
 use ochre_resp::push_command;
 
@@ -41,13 +42,13 @@ pub(crate) const FLUSHED: &str = "Data was flushed";
 pub(crate) const DEMOTED: &str = "A failover occurred during slot import";
 
 /// Aborts an import whose connection has closed.
-pub fn abandon(engine: &'static Engine, import: &Move, now_s: i64) {
+pub fn abandon(engine: &'static Engine, import: &Move, now_s: SteadySecond) {
     let is_demoted = engine.cluster.handle().is_some_and(|handle| handle.view().me().is_replica);
     abort(engine, import, if is_demoted { DEMOTED } else { "Connection lost to source" }, now_s);
 }
 
 /// Fails an import and schedules the deletion of its keys, unless its slots are being claimed.
-pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
+pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: SteadySecond) {
     let state = import.state();
     if !is_end(state) && state != State::Claiming {
         import.fail(why, now_s);
@@ -70,7 +71,7 @@ pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
 
 /// Aborts an import, and tells the source the reason. The caller closes the connection afterwards.
 pub(crate) fn refuse(cx: &mut Context<'_>, import: &Move, why: &str) {
-    abort(cx.engine, import, why, cx.worker.now.steady_ms.seconds());
+    abort(cx.engine, import, why, cx.worker.now.steady_ms.second());
     cx.reply().error(format!("ERR {why}"));
     cx.session.close_after_reply = true;
 }

@@ -116,7 +116,7 @@ pub(crate) fn has_move(engine: &Engine, party: Party, name: &str) -> Option<bool
 
 /// Ends an import in any state. Its keys are deleted, unless the membership has its slots.
 pub(crate) fn give_up_import(engine: &Engine, import: &Move, why: &str) {
-    import.fail(why, engine.host.now().steady_ms.seconds());
+    import.fail(why, engine.host.now().steady_ms.second());
     engine.host.log(&format!("Slot migration {} has ended: {why}", import.name));
     engine.cluster.leaving().extend(import.slots());
 }

@@ -301,7 +301,7 @@ fn setinfo(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn refresh(cx: &mut Context<'_>, row: &Row) {
     let info = &cx.session.info;
     info.last_row.store(row.id + 1, Ordering::Relaxed);
-    info.last_seen.store(cx.worker.now.steady_ms.seconds(), Ordering::Relaxed);
+    info.last_seen.store(cx.worker.now.steady_ms.second(), Ordering::Relaxed);
     info.output_bytes.store(cx.out.pending() as u64, Ordering::Relaxed);
     if cx.worker.runtime.settings.compat == Compat::Valkey9 {
         // Valkey takes a command out of the buffer before it runs.
@@ -312,7 +312,7 @@ fn refresh(cx: &mut Context<'_>, row: &Row) {
 fn info(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
     let mut text = String::new();
-    describe(cx.engine, &cx.session.info, cx.worker.now.steady_ms.seconds(), &mut text);
+    describe(cx.engine, &cx.session.info, cx.worker.now.steady_ms.second(), &mut text);
     cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
@@ -322,7 +322,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let me = cx.session.id();
     let compat = cx.runtime().settings.compat;
     let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(cx, name))?;
-    let now = cx.worker.now.steady_ms.seconds();
+    let now = cx.worker.now.steady_ms.second();
     let mut text = String::new();
     for info in cx.engine.clients.all() {
         if filter.accepts(&info, now) {
@@ -347,7 +347,7 @@ fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     } else {
         Filter::parse_kill(&args[2..], me, compat, &|name| is_user(cx, name))?
     };
-    let now = cx.worker.now.steady_ms.seconds();
+    let now = cx.worker.now.steady_ms.second();
     let victims: Vec<Arc<ClientInfo>> =
         cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
     let count = victims.len();

@@ -305,7 +305,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     let _stopped = stop_clients(cx)?;
     if save {
-        let claim = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms.seconds());
+        let claim = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms.second());
         let claim = claim.ok_or(ReplyError::fixed("ERR Background save already in progress"))?;
         engine.host.save(engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
     }
@@ -344,7 +344,7 @@ fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'
     if engine.loading.is_on() || engine.loading.is_async() {
         return Err(gate::loading_error(cx.worker.runtime.settings.compat));
     }
-    let loading = engine.loading.begin(cx.worker.now.steady_ms.seconds(), 0);
+    let loading = engine.loading.begin(cx.worker.now.steady_ms.second(), 0);
     drop(engine.shards.lock_all());
     Ok((loading, stream))
 }
@@ -391,7 +391,7 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     let _stopped = stop_clients(cx)?;
     // A rewrite that has just begun ends soon; this command is for tests.
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
     if cx.engine.saves.running().is_some() {
         cx.engine.saves.await_idle(LOADAOF_WAIT);
     }

@@ -50,7 +50,7 @@ pub const COMMANDS: &[SessionRow] = &[
 const UNDER_WAY: ReplyError = ReplyError::fixed("ERR Background save already in progress");
 
 fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
     let claim = cx.engine.saves.try_claim(Work::Save, now_s).ok_or(UNDER_WAY)?;
     // The cause of a failure is only logged, as in Redis and Valkey.
     cx.engine.host.save(cx.engine, claim).map_err(|_| ReplyError::fixed("ERR"))?;
@@ -81,7 +81,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         _ => return Err(SYNTAX),
     }
 
-    let Some(claim) = saves.try_claim(Work::BackgroundSave, cx.worker.now.steady_ms.seconds())
+    let Some(claim) = saves.try_claim(Work::BackgroundSave, cx.worker.now.steady_ms.second())
     else {
         if !schedule {
             return Err(UNDER_WAY);
@@ -105,7 +105,7 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // whole transaction.
     let in_transaction = cx.outer_locks.is_some();
     if !in_transaction
-        && let Some(claim) = saves.try_claim(Work::Rewrite, cx.worker.now.steady_ms.seconds())
+        && let Some(claim) = saves.try_claim(Work::Rewrite, cx.worker.now.steady_ms.second())
     {
         if cx.engine.host.rewrite_aof(cx.engine, claim).is_err() {
             return Err(ReplyError::fixed(

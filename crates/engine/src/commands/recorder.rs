@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::clock::SteadySecond;
 use ochre_base::num::parse_i64;
 use ochre_command::outcome::NOT_INTEGER;
 use ochre_command::spec::{Flags, Group};
@@ -175,7 +176,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let now = cx.worker.now;
     let loops = cx.engine.mailboxes.len().min(LOOPS);
     let step_s = number(args[2])?;
-    let since_s = number::<i64>(args[3])?.saturating_sub(now.date_s(0));
+    let since_s = number::<i64>(args[3])?.saturating_sub(now.date_s(SteadySecond::ZERO));
     let samples: Vec<Sample> =
         cx.engine.diagnostics.recorder.lock().samples(step_s, since_s).cloned().collect();
     let columns = [&FIRST[..], &COUNTERS, &["latency-buckets", "loop-busy-ms"]].concat();
@@ -193,7 +194,7 @@ fn samples(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     reply.array(samples.len());
     for it in &samples {
         reply.array(columns.len());
-        reply.integer(now.date_s(it.end_s));
+        reply.integer(now.date_s(SteadySecond::from_seconds(it.end_s)));
         reply.integer(it.length_ms.into());
         reply.integer(it.slowest_us.into());
         reply.integer(it.memory as i64);

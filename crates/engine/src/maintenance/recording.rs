@@ -104,7 +104,7 @@ fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
     let online = replicas.iter().filter(|replica| replica.has_loaded.load(Relaxed));
     let acknowledged = online.map(|replica| replica.acknowledged.load(Relaxed)).min();
     Sample {
-        end_s: now.steady_ms.seconds(),
+        end_s: now.steady_ms.second().as_seconds(),
         length_ms: u32::try_from(now.steady_ms - before.steady_ms).unwrap_or(u32::MAX),
         counts: std::array::from_fn(|at| grown(before.counts[at], now.counts[at]) as f32),
         buckets: std::array::from_fn(|at| grown(before.buckets[at], now.buckets[at]) as f32),

@@ -21,7 +21,7 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
     let saves = engine.saves.state();
     let under_way = saves.running().is_some();
     let is_rewrite = saves.running() == Some(Work::Rewrite);
-    let now_s = server.now.steady_ms.seconds();
+    let now_s = server.now.steady_ms.second();
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !is_rewrite;
 

@@ -210,13 +210,13 @@ pub fn findings(engine: &'static Engine) -> Vec<Finding> {
 fn findings_in(engine: &Engine, now: Now, report: &Report) -> Vec<Finding> {
     let deletions = &engine.diagnostics.deletions.lock().all().to_vec();
     let unix_s = now.unix_ms.seconds();
-    let steady_s = now.steady_ms.seconds();
+    let steady_s = now.steady_ms.second();
     find(&Evidence {
         report,
         recorder: &engine.diagnostics.recorder.lock(),
         deletions,
         unix_s,
-        steady_s,
+        steady_s: steady_s.as_seconds(),
     })
 }
 

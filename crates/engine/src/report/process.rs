@@ -48,7 +48,7 @@ pub(crate) fn built_in_modules() -> Vec<(&'static str, i64)> {
 pub(super) fn server(server: &Observed, out: &mut Report) {
     let facts = &server.facts;
     let now_us = server.now.unix_us;
-    let uptime = server.now.steady_ms.seconds() - facts.started_s;
+    let uptime = server.now.steady_ms.second() - facts.started_s;
     let config = server.engine.config.lock();
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);

@@ -407,7 +407,7 @@ fn save_flushed(cx: &mut Context<'_>) {
     }
     cx.flush_counts();
     cx.worker.runner.release();
-    if let Some(claim) = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms.seconds()) {
+    if let Some(claim) = engine.saves.try_claim(Work::Save, cx.worker.now.steady_ms.second()) {
         // A failure is logged and shown in INFO; the changes remain unsaved.
         drop(engine.host.save(engine, claim));
     }

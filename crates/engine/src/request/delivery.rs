@@ -4,6 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::SteadySecond;
 use ochre_command::ReplyError;
 use ochre_config::Compat;
 use ochre_resp::Output;
@@ -121,7 +122,7 @@ pub fn resume(engine: &'static Engine, session: &mut Session) {
 }
 
 /// Removes a client from all shared state. Never waits for a shard. `now_s` is steady time.
-pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
+pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: SteadySecond) {
     session.info.set_flag(FLAG_CLOSING, true);
     if let Some(step) = session.blocked().and_then(|blocked| blocked.next_step.as_ref()) {
         step.abandon(engine);

@@ -6,7 +6,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 
-use ochre_base::clock::SteadyTime;
+use ochre_base::clock::{AtomicTime, SteadySecond, SteadyTime};
 use ochre_base::recipient::Recipient;
 use ochre_keyspace::shard::Waiter;
 use ochre_os::sync::{Mutex, MutexGuard};
@@ -23,7 +23,7 @@ pub const RESERVED_CLIENTS: usize = 32;
 pub struct Clients {
     last_id: AtomicU64,
     /// Time of the last warning about an HTTP request, in steady seconds.
-    http_warned_s: AtomicI64,
+    http_warned_s: AtomicTime<SteadySecond>,
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
     /// The clients that were added beyond the limit, oldest first. Locked before `by_id`.
     reserved: Mutex<Vec<Arc<ClientInfo>>>,
@@ -36,7 +36,7 @@ impl Clients {
     }
 
     /// Whether another warning about an HTTP request may be logged: one a minute, so that requests cannot fill the disk.
-    pub(crate) fn is_time_for_http_warning(&self, now_s: i64) -> bool {
+    pub(crate) fn is_time_for_http_warning(&self, now_s: SteadySecond) -> bool {
         const EVERY_S: i64 = 60;
         let before = self.http_warned_s.load(Ordering::Relaxed);
         let is_time = now_s - before >= EVERY_S;
@@ -123,9 +123,9 @@ pub struct ClientInfo {
     /// The client runs on this machine. A browser behind a proxy does not, whatever `addr` says.
     pub is_local: bool,
     /// Connection time, in steady seconds.
-    pub created: i64,
+    pub created: SteadySecond,
     /// Time of the last input, in steady seconds.
-    pub last_seen: AtomicI64,
+    pub last_seen: AtomicTime<SteadySecond>,
     /// Selected database.
     pub db: AtomicU16,
     /// Protocol version: 2 or 3.
@@ -276,8 +276,8 @@ impl ClientInfo {
             fd: -1,
             is_unix: false,
             is_local: false,
-            created: 0,
-            last_seen: AtomicI64::new(0),
+            created: SteadySecond::ZERO,
+            last_seen: AtomicTime::default(),
             db: AtomicU16::new(0),
             protocol: AtomicU16::new(2),
             multi: AtomicU32::new(0),

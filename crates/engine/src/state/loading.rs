@@ -4,7 +4,9 @@
 //! do no periodic work on the data. The loading thread holds the guard from [`Loading::begin`], and
 //! is the only writer of the progress.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use ochre_base::clock::{AtomicTime, SteadySecond};
 
 /// The shared loading state.
 #[derive(Debug, Default)]
@@ -15,7 +17,7 @@ pub struct Loading {
     /// See [`Loading::is_incomplete`].
     incomplete: AtomicBool,
     /// Start time, in steady seconds.
-    began_s: AtomicI64,
+    began_s: AtomicTime<SteadySecond>,
     /// Total bytes to load; 0 if unknown.
     total_bytes: AtomicU64,
     /// Bytes loaded so far.
@@ -30,7 +32,7 @@ pub struct Loading {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Start time, in steady seconds.
-    pub began_s: i64,
+    pub began_s: SteadySecond,
     /// Total bytes to load; 0 if unknown.
     pub total_bytes: u64,
     /// Bytes loaded so far.
@@ -48,7 +50,7 @@ impl Progress {
     }
 
     /// Estimated remaining time, in seconds.
-    pub fn eta_s(&self, now_s: i64) -> u64 {
+    pub fn eta_s(&self, now_s: SteadySecond) -> u64 {
         let elapsed = u64::try_from(now_s - self.began_s).unwrap_or(0);
         if elapsed == 0 || self.loaded_bytes == 0 {
             return 1;
@@ -88,7 +90,7 @@ impl Loading {
     }
 
     /// Starts loading `total_bytes` bytes; 0 if the size is unknown.
-    pub fn begin(&self, now_s: i64, total_bytes: u64) -> UnderWay<'_> {
+    pub fn begin(&self, now_s: SteadySecond, total_bytes: u64) -> UnderWay<'_> {
         self.began_s.store(now_s, Ordering::Relaxed);
         self.total_bytes.store(total_bytes, Ordering::Relaxed);
         self.loaded_bytes.store(0, Ordering::Relaxed);
@@ -150,17 +152,20 @@ mod tests {
     fn progress_is_shown_only_during_a_load() {
         let loading = Loading::default();
         assert_eq!(loading.progress(), None);
-        let under_way = loading.begin(100, 1000);
-        assert_eq!(loading.progress().map(|progress| progress.eta_s(100)), Some(1));
+        let under_way = loading.begin(SteadySecond::from_seconds(100), 1000);
+        assert_eq!(
+            loading.progress().map(|progress| progress.eta_s(SteadySecond::from_seconds(100))),
+            Some(1)
+        );
         loading.reached(250);
         loading.set_expected_memory(7);
         let progress = loading.progress().unwrap();
         assert_eq!((progress.used_memory, progress.percent()), (7, 25.0));
-        assert_eq!(progress.eta_s(110), 30);
+        assert_eq!(progress.eta_s(SteadySecond::from_seconds(110)), 30);
         drop(under_way);
         assert!(!loading.is_on());
         // The total size is unknown.
-        let _under_way = loading.begin(100, 0);
+        let _under_way = loading.begin(SteadySecond::from_seconds(100), 0);
         loading.reached(9);
         assert_eq!(loading.progress().map(|progress| progress.percent()), Some(100.0));
     }

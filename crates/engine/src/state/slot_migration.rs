@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
+use ochre_base::clock::SteadySecond;
 use ochre_base::slot::slot_of;
 use ochre_cluster::{NodeId, Order, SlotSet};
 use ochre_keyspace::lock::Shards;
@@ -110,7 +111,7 @@ pub struct Move {
     set: SlotSet,
     /// The node's flush counter when the migration started.
     flushes: u64,
-    began_s: i64,
+    began_s: SteadySecond,
     progress: Mutex<Progress>,
 }
 
@@ -120,8 +121,8 @@ struct Progress {
     state: State,
     /// The reason for a failure.
     message: String,
-    changed_s: i64,
-    heard_s: i64,
+    changed_s: SteadySecond,
+    heard_s: SteadySecond,
     slots_sent: usize,
     bytes_sent: usize,
 }
@@ -135,7 +136,7 @@ impl Move {
         ranges: Vec<(u16, u16)>,
         source: NodeId,
         target: NodeId,
-        now_s: i64,
+        now_s: SteadySecond,
     ) -> Self {
         let progress = Mutex::new(Progress {
             state: if side == Side::Export { State::Connecting } else { State::WaitingForAck },
@@ -172,7 +173,7 @@ impl Move {
     }
 
     /// Start of the current step, in steady seconds.
-    pub(crate) fn changed_s(&self) -> i64 {
+    pub(crate) fn changed_s(&self) -> SteadySecond {
         self.progress().changed_s
     }
 
@@ -203,7 +204,7 @@ impl Move {
     }
 
     /// Changes the migration's state, unless the migration has ended.
-    pub fn set(&self, state: State, now_s: i64) {
+    pub fn set(&self, state: State, now_s: SteadySecond) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
             progress.state = state;
@@ -212,7 +213,7 @@ impl Move {
     }
 
     /// Marks the migration as failed, unless it has ended.
-    pub fn fail(&self, why: &str, now_s: i64) {
+    pub fn fail(&self, why: &str, now_s: SteadySecond) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
             progress.state = State::Failed;
@@ -227,12 +228,12 @@ impl Move {
     }
 
     /// Records activity of the other node.
-    pub fn hear(&self, now_s: i64) {
+    pub fn hear(&self, now_s: SteadySecond) {
         self.progress().heard_s = now_s;
     }
 
     /// Cancels an export, unless the target may already claim the slots.
-    pub(crate) fn cancel(&self, now_s: i64) {
+    pub(crate) fn cancel(&self, now_s: SteadySecond) {
         let mut progress = self.progress();
         if !is_end(progress.state) && progress.state != State::Granted {
             progress.state = State::Cancelled;

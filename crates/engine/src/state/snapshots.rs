@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ochre_base::clock::{AtomicTime, SteadyTime};
+use ochre_base::clock::{AtomicTime, SteadySecond, SteadyTime};
 use ochre_base::compat::Predecessor;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
@@ -44,7 +44,7 @@ impl Claim {
     }
 
     /// Ends a save. On success, `dirty` is the change counter at the start of the snapshot.
-    pub fn end_save(self, now_s: i64, dirty: Option<u64>) {
+    pub fn end_save(self, now_s: SteadySecond, dirty: Option<u64>) {
         debug_assert!(matches!(self.work, Work::Save | Work::BackgroundSave));
         let status = self.status;
         let mut state = status.lock();
@@ -65,7 +65,7 @@ impl Claim {
     }
 
     /// Ends an AOF rewrite. A cancellation does not count as a failure.
-    pub fn end_rewrite(self, now_s: i64, is_good: bool) {
+    pub fn end_rewrite(self, now_s: SteadySecond, is_good: bool) {
         debug_assert_eq!(self.work, Work::Rewrite);
         let mut state = self.status.lock();
         state.rewrite_took_s = Some(now_s - state.began_s);
@@ -109,11 +109,11 @@ pub struct SnapshotStatus {
 #[derive(Debug, Clone, Default)]
 pub struct State {
     /// End of the last successful save, in steady seconds.
-    pub last_s: i64,
+    pub last_s: SteadySecond,
     /// Duration of the last background save, if any, in seconds.
     pub took_s: Option<i64>,
     /// Start of the running snapshot, in steady seconds.
-    pub began_s: i64,
+    pub began_s: SteadySecond,
     /// The change counter at the start of the last successful save.
     pub dirty: u64,
     /// Successful saves since startup.
@@ -122,7 +122,7 @@ pub struct State {
     /// A save is scheduled to start as soon as possible.
     pub scheduled: bool,
     /// Time of the last attempt, in steady seconds.
-    pub tried_s: i64,
+    pub tried_s: SteadySecond,
     /// Keys loaded at startup.
     pub loaded_keys: u64,
     /// Keys found expired at startup.
@@ -135,7 +135,7 @@ pub struct State {
     pub failed_rewrites: u64,
     /// Earliest time of the next automatic AOF rewrite, in steady seconds. Retries are delayed
     /// because each failure leaves another incremental file.
-    pub rewrite_not_before_s: i64,
+    pub rewrite_not_before_s: SteadySecond,
     /// The running snapshot's number of keys written, and its total number of keys.
     pub progress: (u64, u64),
     /// A background fsync of the AOF is running.
@@ -205,7 +205,7 @@ impl SnapshotStatus {
     }
 
     /// Acquires the right to take a snapshot, unless one is running.
-    pub fn try_claim(&'static self, work: Work, now_s: i64) -> Option<Claim> {
+    pub fn try_claim(&'static self, work: Work, now_s: SteadySecond) -> Option<Claim> {
         let mut state = self.lock();
         state.admits(work).then(|| self.grant(&mut state, work, now_s))
     }
@@ -220,7 +220,7 @@ impl SnapshotStatus {
 
     /// Acquires the right to take a snapshot, cancelling running snapshots. Never cancels a
     /// [`Work::Save`], which may be the last before a shutdown.
-    pub fn claim_urgently(&'static self, work: Work, now_s: i64) -> Claim {
+    pub fn claim_urgently(&'static self, work: Work, now_s: SteadySecond) -> Claim {
         let mut state = self.lock();
         while let Some(running) = state.running {
             self.cancelled.fetch_or(running != Work::Save, Ordering::AcqRel);
@@ -229,7 +229,7 @@ impl SnapshotStatus {
         self.grant(&mut state, work, now_s)
     }
 
-    fn grant(&'static self, state: &mut State, work: Work, now_s: i64) -> Claim {
+    fn grant(&'static self, state: &mut State, work: Work, now_s: SteadySecond) -> Claim {
         debug_assert_eq!(state.running, None);
         // The state is locked, so a cancellation of the previous snapshot cannot hit this one.
         self.cancelled.store(false, Ordering::Release);
@@ -323,8 +323,11 @@ mod tests {
     fn rewrites_that_keep_failing_are_delayed() {
         let saves: &SnapshotStatus = Box::leak(Box::default());
         let delay_s = |good| {
-            saves.try_claim(Work::Rewrite, 100).unwrap().end_rewrite(100, good);
-            saves.state().rewrite_not_before_s - 100
+            saves
+                .try_claim(Work::Rewrite, SteadySecond::from_seconds(100))
+                .unwrap()
+                .end_rewrite(SteadySecond::from_seconds(100), good);
+            saves.state().rewrite_not_before_s - SteadySecond::from_seconds(100)
         };
         let delays = [false; 10].map(delay_s);
         assert_eq!(delays, [0, 0, 60, 120, 240, 480, 960, 1920, 3600, 3600]);

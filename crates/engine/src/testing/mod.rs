@@ -213,7 +213,7 @@ impl Bench {
 
     fn disconnect(&mut self, id: u64) {
         self.with(id, |cx| {
-            delivery::disconnect(cx.engine, cx.session, cx.worker.now.steady_ms.seconds());
+            delivery::disconnect(cx.engine, cx.session, cx.worker.now.steady_ms.second());
         });
         self.clients.get_mut(&id).unwrap().is_closed = true;
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Barrier};
 
-use ochre_base::clock::SteadyTime;
+use ochre_base::clock::{SteadySecond, SteadyTime};
 use ochre_base::recipient::Recipient;
 
 use super::Bench;
@@ -190,7 +190,10 @@ fn a_load_is_seen_with_its_size() {
             spin_until(|| loading.is_on());
             loading.progress().unwrap().total_bytes
         };
-        assert_eq!(race(|| under_way = Some(loading.begin(1, 1000)), observe), 1000);
+        assert_eq!(
+            race(|| under_way = Some(loading.begin(SteadySecond::from_seconds(1), 1000)), observe),
+            1000
+        );
     }
 }
 

@@ -13,7 +13,7 @@
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use ochre_base::plant;
 use ochre_base::recipient::Recipient;
@@ -359,7 +359,7 @@ fn client_info(
     addr: String,
     laddr: String,
 ) -> ClientInfo {
-    let now = worker.now.steady_ms.seconds();
+    let now = worker.now.steady_ms.second();
     let id = engine.clients.next_id();
     ClientInfo {
         id,
@@ -370,7 +370,7 @@ fn client_info(
         is_unix: matches!(socket, Socket::Unix(_)),
         created: now,
         flags: AtomicU32::new(if socket.is_tls() { FLAG_TLS } else { 0 }),
-        last_seen: AtomicI64::new(now),
+        last_seen: now.into(),
         ..ClientInfo::internal()
     }
 }

@@ -17,7 +17,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::SteadyTime;
+use ochre_base::clock::{SteadySecond, SteadyTime};
 use ochre_base::memory::{self, Incoming, Uncounted, occupied};
 use ochre_base::pool;
 use ochre_engine::engine::Engine;
@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     /// TLS handshake deadline in steady milliseconds; `None` once the handshake is done.
     pub(crate) handshake_until: Option<SteadyTime>,
     /// Steady second at which the output exceeded the soft limit.
-    pub(crate) over_soft_since: Option<i64>,
+    pub(crate) over_soft_since: Option<SteadySecond>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
     /// The buffers, which eviction cannot free.
@@ -263,7 +263,7 @@ impl Connection {
             traffic.net_in += bytes as u64;
             let info = &self.session.info;
             ClientInfo::add(&info.net_in, bytes as u64);
-            info.last_seen.store(worker.now.steady_ms.seconds(), Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms.second(), Ordering::Relaxed);
             if let Some(state) = &self.session.replica {
                 // A replica that is loading an RDB sends only newlines.
                 state.replica.acknowledged_ms.store(worker.now.steady_ms, Ordering::Relaxed);

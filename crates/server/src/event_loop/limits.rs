@@ -21,7 +21,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::SteadyTime;
+use ochre_base::clock::{SteadySecond, SteadyTime};
 use ochre_base::pool;
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
@@ -71,7 +71,12 @@ pub(super) fn memory_of(info: &ClientInfo) -> u64 {
 
 /// Whether pending output violates the limit. `since` is when the soft limit was first exceeded;
 /// times are in seconds.
-fn is_over(limit: &OutputLimit, pending: u64, since: &mut Option<i64>, now: i64) -> bool {
+fn is_over(
+    limit: &OutputLimit,
+    pending: u64,
+    since: &mut Option<SteadySecond>,
+    now: SteadySecond,
+) -> bool {
     let reaches = |bytes: u64| bytes > 0 && pending >= bytes;
     let soft = if reaches(limit.soft_bytes) {
         now - *since.get_or_insert(now) > limit.soft_seconds
@@ -108,7 +113,7 @@ impl EventLoop {
         let pending = connection.output.pending() as u64;
         let unsent = connection.unsent_bytes(self.engine);
         connection.session.info.output_bytes.store(unsent, Ordering::Relaxed);
-        let now = self.worker.now.steady_ms.seconds();
+        let now = self.worker.now.steady_ms.second();
         let over = is_over(&limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
@@ -244,7 +249,7 @@ impl EventLoop {
     /// Once a second: closes clients that have been idle for too long or do not read, frees the
     /// spare buffers of idle ones, and brings sizes up to date for CLIENT LIST.
     pub(super) fn inspect_clients(&mut self) {
-        let now = self.worker.now.steady_ms.seconds();
+        let now = self.worker.now.steady_ms.second();
         let timeout = self.worker.runtime.settings.timeout_s as i64;
         for index in self.io.connections.indices() {
             let Some(connection) = self.io.connections.here(index) else { continue };
@@ -306,22 +311,22 @@ mod tests {
     fn the_hard_limit_acts_at_once() {
         let limit = OutputLimit { hard_bytes: 100, soft_bytes: 0, soft_seconds: 0 };
         let mut since = None;
-        assert!(!is_over(&limit, 99, &mut since, 0));
-        assert!(is_over(&limit, 100, &mut since, 0));
+        assert!(!is_over(&limit, 99, &mut since, SteadySecond::ZERO));
+        assert!(is_over(&limit, 100, &mut since, SteadySecond::ZERO));
         let none = OutputLimit::default();
-        assert!(!is_over(&none, u64::MAX, &mut since, 0) && since.is_none());
+        assert!(!is_over(&none, u64::MAX, &mut since, SteadySecond::ZERO) && since.is_none());
     }
 
     #[test]
     fn the_soft_limit_acts_only_when_exceeded_for_its_whole_period() {
         let limit = OutputLimit { hard_bytes: 1000, soft_bytes: 100, soft_seconds: 3 };
         let mut since = None;
-        assert!(!is_over(&limit, 200, &mut since, 10));
-        assert!(!is_over(&limit, 200, &mut since, 13));
-        assert!(!is_over(&limit, 50, &mut since, 14), "a break");
-        assert!(!is_over(&limit, 200, &mut since, 15));
-        assert!(!is_over(&limit, 200, &mut since, 18));
-        assert!(is_over(&limit, 200, &mut since, 19));
-        assert!(is_over(&limit, 1000, &mut None, 0));
+        assert!(!is_over(&limit, 200, &mut since, SteadySecond::from_seconds(10)));
+        assert!(!is_over(&limit, 200, &mut since, SteadySecond::from_seconds(13)));
+        assert!(!is_over(&limit, 50, &mut since, SteadySecond::from_seconds(14)), "a break");
+        assert!(!is_over(&limit, 200, &mut since, SteadySecond::from_seconds(15)));
+        assert!(!is_over(&limit, 200, &mut since, SteadySecond::from_seconds(18)));
+        assert!(is_over(&limit, 200, &mut since, SteadySecond::from_seconds(19)));
+        assert!(is_over(&limit, 1000, &mut None, SteadySecond::ZERO));
     }
 }

@@ -621,7 +621,7 @@ impl EventLoop {
             self.readable(index);
         } else if connection.stuck || connection.socket.has_unsent() {
             connection.stuck = false;
-            let now = self.worker.now.steady_ms.seconds();
+            let now = self.worker.now.steady_ms.second();
             connection.session.info.last_seen.store(now, Ordering::Relaxed);
             self.flush(index);
         }
@@ -669,7 +669,7 @@ impl EventLoop {
         if session.info.has_flag(FLAG_UNPROVEN) {
             self.engine.stats(self.worker.index).rejected_connections += 1;
         }
-        delivery::disconnect(self.engine, session, self.worker.now.steady_ms.seconds());
+        delivery::disconnect(self.engine, session, self.worker.now.steady_ms.second());
     }
 
     fn receive(&mut self, message: Message) {

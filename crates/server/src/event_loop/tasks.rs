@@ -270,7 +270,7 @@ fn keep_aof(step: &mut Step<'_>) {
         return;
     }
     let saves = engine.saves.state();
-    let now_s = worker.now.steady_ms.seconds();
+    let now_s = worker.now.steady_ms.second();
     let has_gaps = aof.is_on() && engine.saves.aof_gaps.load(Relaxed) > 0;
     // A missing AOF and a scheduled rewrite do not wait for the delay after a failed rewrite.
     let is_urgent = (settings.append_only && aof.needs_rewrite()) || saves.rewrite_scheduled;
@@ -291,7 +291,7 @@ fn free_backlog(step: &mut Step<'_>) {
 }
 
 fn save_when_due(step: &mut Step<'_>) {
-    if let Some(claim) = save::when_due(step.engine, step.worker.now.steady_ms.seconds()) {
+    if let Some(claim) = save::when_due(step.engine, step.worker.now.steady_ms.second()) {
         // The snapshot's thread takes the cut, which may wait for a slow command. A failure is
         // logged, shown in INFO and retried later.
         drop(step.engine.host.save_in_background(step.engine, claim, true));

@@ -119,7 +119,7 @@ impl<'w> PrimaryConnection<'w> {
         let group_id = handshake.group_status.map(|status| status.id);
         let mut out = Vec::new();
         let link = Link::connected(handshake, now_ms, &mut out);
-        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms.seconds()));
+        let info = Arc::new(pseudo_client(context.engine, &stream, now_ms.second()));
 
         Self {
             context,
@@ -593,7 +593,7 @@ impl<'w> PrimaryConnection<'w> {
         engine.host.write_log(engine, &engine.settings());
         replication::wake_loops(engine, None);
 
-        self.info.last_seen.store(now.steady_ms.seconds(), Ordering::Relaxed);
+        self.info.last_seen.store(now.steady_ms.second(), Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
 
         if applier.was_asked() {

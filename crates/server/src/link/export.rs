@@ -112,7 +112,7 @@ pub(crate) fn start(
         let result = Export::connect(engine, tls, clock, &job).and_then(Export::run);
         engine.cluster.unreserve(&job);
 
-        let now_s = clock.now().steady_ms.seconds();
+        let now_s = clock.now().steady_ms.second();
         match result {
             Ok(()) => {
                 job.set(State::Success, now_s);
@@ -172,11 +172,8 @@ impl Export {
     ) -> Result<Self, ExportError> {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
-        let info = Arc::new(pseudo_client(
-            engine,
-            target.client.stream(),
-            clock.now().steady_ms.seconds(),
-        ));
+        let info =
+            Arc::new(pseudo_client(engine, target.client.stream(), clock.now().steady_ms.second()));
         info.set_flag(FLAG_SLOT_EXPORT, true);
         engine.clients.add(Arc::clone(&info), usize::MAX);
         Ok(Self {
@@ -261,7 +258,7 @@ impl Export {
     }
 
     fn set(&self, state: State) {
-        self.job.set(state, self.clock.now().steady_ms.seconds());
+        self.job.set(state, self.clock.now().steady_ms.second());
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), ExportError> {
@@ -296,7 +293,7 @@ impl Export {
     fn read_control(&mut self) -> Result<(), ExportError> {
         while let Some(message) = self.target.receive(POLL)? {
             self.heard_ms = self.now_ms();
-            self.job.hear(self.clock.now().steady_ms.seconds());
+            self.job.hear(self.clock.now().steady_ms.second());
             if let Value::Error(text) = &message {
                 return Err(ExportError::Rejected(ReplyError::new(String::from_utf8_lossy(text))));
             }

@@ -105,7 +105,7 @@ fn warn(error: &io::Error) {
 fn copy(engine: &'static Engine) -> io::Result<()> {
     let settings = &engine.settings();
     let now = engine.host.now();
-    let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.seconds());
+    let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.second());
     let file = save::write_for_backup(engine, &unfinished_snapshot(&settings.dir), now)?;
     let path = make_room(settings, disk::metadata(file.path())?.bytes, now.unix_ms.seconds())?;
     file.commit(&path)?;

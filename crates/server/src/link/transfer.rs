@@ -190,7 +190,7 @@ fn keep(sync: &FullSync<'_, '_, '_>, received: Replacement) {
     }
 
     // A running save holds the old data and must not overwrite this file.
-    let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms.seconds());
+    let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms.second());
     let dirty = engine.counters().dirty;
     let is_logged = sync.context.services.aof.is_on();
     let kept = received
@@ -205,7 +205,7 @@ fn keep(sync: &FullSync<'_, '_, '_>, received: Replacement) {
             reason(error)
         ));
     }
-    claim.end_save(clock.now().steady_ms.seconds(), kept.is_ok().then_some(dirty));
+    claim.end_save(clock.now().steady_ms.second(), kept.is_ok().then_some(dirty));
 }
 
 /// Whether no database has a key.
@@ -370,7 +370,7 @@ fn swap(
     let loading = if is_same {
         engine.loading.begin_async()
     } else {
-        engine.loading.begin(now.steady_ms.seconds(), size.unwrap_or(0))
+        engine.loading.begin(now.steady_ms.second(), size.unwrap_or(0))
     };
 
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
@@ -463,7 +463,7 @@ fn replace(
         let _batch = engine.primary_link.begin_batch(sync.version).ok_or(LinkError::Obsolete)?;
         replacing = discard_data(sync, &position)?;
         *sync.resumable = false;
-        let loading = engine.loading.begin(now.steady_ms.seconds(), size.unwrap_or(0));
+        let loading = engine.loading.begin(now.steady_ms.second(), size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &lazy_free, now, lazy);
         loading

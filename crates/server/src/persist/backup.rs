@@ -279,7 +279,7 @@ impl BackupTask {
                 continue;
             }
             let now = self.clock.now();
-            let Some(_claim) = engine.saves.try_claim(Work::Backup, now.steady_ms.seconds()) else {
+            let Some(_claim) = engine.saves.try_claim(Work::Backup, now.steady_ms.second()) else {
                 engine.saves.await_idle(STEP);
                 continue;
             };

@@ -66,7 +66,7 @@ pub(crate) fn loaded_data(engine: &'static Engine) -> io::Result<()> {
     let copy = disk::unused_name(&settings.dbfilename.with_added_extension("before-cleanup"))?;
     if settings.append_only {
         let now = engine.host.now();
-        let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.seconds());
+        let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.second());
         save::write_for_backup(engine, &unfinished_snapshot(&settings.dir), now)?.commit(&copy)?;
     } else {
         // Each start until the next save finds the same keys. Links to one file take no space.

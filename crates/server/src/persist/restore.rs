@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use ochre_backup::destination::Object;
 use ochre_backup::{Destination, Inspected, Tee, inspect};
+use ochre_base::clock::SteadySecond;
 use ochre_config::Settings;
 use ochre_disk::{self as disk, Replacement};
 use ochre_engine::engine::Engine;
@@ -47,7 +48,7 @@ enum RestoreError {
 }
 
 /// Downloads a backup if `restore-url` is set and no data file exists.
-pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()> {
+pub(crate) fn at_start(engine: &'static Engine, now_s: SteadySecond) -> anyhow::Result<()> {
     let runtime = engine.runtime();
     let settings = &runtime.settings;
     let url = &settings.backup.restore_url;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::{Now, Ticks};
+use ochre_base::clock::{Now, SteadySecond, Ticks};
 use ochre_base::memory::Uncounted;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
@@ -57,7 +57,7 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
     let settings = &engine.settings();
     let dirty = cut.dirty;
     let result = replace_file(engine, settings, cut);
-    let ended_s = engine.host.now().steady_ms.seconds();
+    let ended_s = engine.host.now().steady_ms.second();
 
     match result {
         Ok(()) => {
@@ -611,7 +611,7 @@ pub(crate) fn in_background(
         if let Some(cut) = cut {
             cut.abandon(engine);
         }
-        claim.end_save(engine.host.now().steady_ms.seconds(), None);
+        claim.end_save(engine.host.now().steady_ms.second(), None);
     };
     instance::spawn_with("snapshot", (claim, cut), work, give_up)?;
     log::notice("Background saving started");
@@ -631,7 +631,7 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
         return true;
     }
     engine.saves.cancel();
-    let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms.seconds());
+    let claim = engine.saves.claim_urgently(Work::Save, engine.host.now().steady_ms.second());
     log::notice("Saving the final RDB snapshot before exiting.");
     if instance::owns_process() {
         temporary::write_note(&engine.settings().dir);
@@ -641,7 +641,7 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
 
 /// Claims the save if a save point, a scheduled save or a retry is due. Called about once a
 /// second.
-pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> Option<Claim> {
+pub(crate) fn when_due(engine: &'static Engine, now_s: SteadySecond) -> Option<Claim> {
     /// Seconds after a failed save during which save points are ignored.
     const REST_S: i64 = 5;
 

@@ -198,7 +198,7 @@ impl Syncs {
                 due => {
                     drop(queue);
                     // After a wait, more replicas may be due.
-                    match engine.saves.try_claim(Work::Transfer, now.steady_ms.seconds()) {
+                    match engine.saves.try_claim(Work::Transfer, now.steady_ms.second()) {
                         Some(_claim) => self.serve(engine, clock, due),
                         None => {
                             engine.saves.await_idle(Duration::from_millis(POLL_INTERVAL_MS as u64));

@@ -293,7 +293,7 @@ fn configure(&Change { process, engine, settings }: &Change<'_>) {
 /// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.
 fn switch_aof(&Change { process, engine, settings }: &Change<'_>) {
     let aof = process.aof;
-    let now_s = process.clock.now().steady_ms.seconds();
+    let now_s = process.clock.now().steady_ms.second();
     if !settings.append_only {
         aof.switch_off(engine);
     } else if !aof.is_on()

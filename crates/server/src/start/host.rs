@@ -94,7 +94,7 @@ impl Process {
             run_id,
             os: system_name(),
             executable: executable(),
-            started_s: shared.clock.now().steady_ms.seconds(),
+            started_s: shared.clock.now().steady_ms.second(),
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
             address_space_max: crate::process::usage::address_space_max(),
@@ -163,7 +163,7 @@ impl Process {
         }
         // The AOF is off for up to a second after a full synchronization, or an fsync has failed.
         if self.aof.needs_rewrite() || engine.saves.state().rewrite_scheduled {
-            let claim = engine.saves.claim_urgently(Work::Rewrite, self.now().steady_ms.seconds());
+            let claim = engine.saves.claim_urgently(Work::Rewrite, self.now().steady_ms.second());
             self.aof.rewrite(engine, claim, After::Written, &|| self.clock.now());
         }
         self.aof.finish(engine)
@@ -178,7 +178,7 @@ impl Process {
         let clock = self.clock;
         let aof = self.aof;
         let rewrite = move |claim| aof.rewrite(engine, claim, after, &|| clock.now());
-        let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms.seconds(), false);
+        let give_up = |claim: Claim| claim.end_rewrite(clock.now().steady_ms.second(), false);
         instance::spawn_with("aof-rewrite", claim, rewrite, give_up)
     }
 }
@@ -301,7 +301,7 @@ impl Storage for Process {
         let path = engine.settings().dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
-        let _loading = engine.loading.begin(now.steady_ms.seconds(), size);
+        let _loading = engine.loading.begin(now.steady_ms.second(), size);
         load::load(engine, &path, now, load::Duplicates::Replaced).map(drop).map_err(|why| {
             log::warning(&format!("Error loading the DB: {why}"));
             LoadFailed

@@ -327,7 +327,7 @@ impl Running {
         log::notice("Server initialized");
 
         let began = shared.clock.now();
-        engine.saves.change(|state| state.last_s = began.steady_ms.seconds());
+        engine.saves.change(|state| state.last_s = began.steady_ms.second());
 
         // With `--recover-from`, the files in `dir` may be those of a running server.
         let mut spare_snapshots = Vec::new();
@@ -336,7 +336,7 @@ impl Running {
             identity::check_before_load(settings, recovery.until.is_some())
                 .map_err(identity_error)?;
         }
-        restore::at_start(engine, began.steady_ms.seconds())?;
+        restore::at_start(engine, began.steady_ms.second())?;
         link::role::take_primary(engine);
 
         let bytes = if recovery.from.is_some() {
@@ -349,7 +349,7 @@ impl Running {
         };
 
         // Event loops reply -LOADING if there is data to load.
-        let loading = (bytes > 0).then(|| engine.loading.begin(began.steady_ms.seconds(), bytes));
+        let loading = (bytes > 0).then(|| engine.loading.begin(began.steady_ms.second(), bytes));
         if loading.is_some() {
             self.start_loops(std::mem::take(&mut polls), seed)?;
         }

@@ -466,7 +466,7 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         return Err(SYNTAX);
     }
     for import in cx.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
-        abort(cx.engine, import, FLUSHED, cx.worker.now.steady_ms.seconds());
+        abort(cx.engine, import, FLUSHED, cx.worker.now.steady_ms.second());
     }
     purge(cx, slot);
     cx.reply().ok();

@@ -137,7 +137,7 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
     }
 
     let engine = cx.engine;
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     let flushes = count_flushes(cx);
     let new = |(ranges, target)| {
@@ -174,7 +174,7 @@ pub(super) fn cancel(cx: &mut Context<'_>) -> Result {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
     for job in &running {
-        job.cancel(cx.worker.now.steady_ms.seconds());
+        job.cancel(cx.worker.now.steady_ms.second());
     }
     cx.reply().ok();
     Ok(())
@@ -192,7 +192,7 @@ pub(super) fn list(cx: &mut Context<'_>) {
 
 /// Handles SYNCSLOTS from the source of an import.
 pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Result {
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
     let word = String::from_utf8_lossy(args[2]).to_ascii_uppercase();
     let Some(import) = cx.session.import.clone() else {
         return match word.as_str() {
@@ -259,7 +259,7 @@ fn advance(
     view: &View,
 ) -> std::result::Result<(), ImportError> {
     let state = import.state();
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
 
     if matches!(state, State::Claiming | State::Success) {
         return Ok(());
@@ -333,7 +333,7 @@ fn take_slots(engine: &'static Engine, import: &Arc<Move>) {
 fn claim_slots(engine: &'static Engine, import: Arc<Move>) {
     let Some(handle) = engine.cluster.handle() else { return };
     let order = import.order("TAKESLOTS");
-    let now_s = engine.host.now().steady_ms.seconds();
+    let now_s = engine.host.now().steady_ms.second();
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
             engine.host.log(&format!(
@@ -394,7 +394,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     }
 
     let engine = cx.engine;
-    let now_s = cx.worker.now.steady_ms.seconds();
+    let now_s = cx.worker.now.steady_ms.second();
     let job =
         Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, source, me.id, now_s));
 

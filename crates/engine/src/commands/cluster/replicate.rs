@@ -204,7 +204,7 @@ impl NextStep for MigrationStep {
             }
             MigrationStep::RequestFailover => {
                 if let Some(import) = &cx.session.import {
-                    abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.steady_ms.seconds());
+                    abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.steady_ms.second());
                 }
                 cx.reply().error(with_code(REPLICAS_LAG).0.as_bytes());
                 cx.session.close_after_reply = true;

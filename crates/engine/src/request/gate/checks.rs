@@ -47,7 +47,7 @@ pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     // A web page can make a browser send an HTTP request here. Its body must not run as commands.
     let is_http = args[0].eq_ignore_ascii_case(b"post") || args[0].eq_ignore_ascii_case(b"host:");
     if is_http && !cx.worker.is_replaying() {
-        if cx.engine.clients.is_time_for_http_warning(cx.worker.now.steady_ms.seconds()) {
+        if cx.engine.clients.is_time_for_http_warning(cx.worker.now.steady_ms.second()) {
             cx.engine.host.log(&format!(
                 "Possible SECURITY ATTACK detected: a client at {} sent an HTTP request. The \
                  connection was closed. Further ones are not logged for a minute.",

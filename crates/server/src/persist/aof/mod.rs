@@ -47,6 +47,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ochre_base::clock::SteadySecond;
 use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_disk::File;
@@ -102,7 +103,7 @@ struct State {
     other_bytes: u64,
     /// Total AOF size after the last rewrite, in bytes.
     base_bytes: u64,
-    warned_s: i64,
+    warned_s: SteadySecond,
 }
 
 impl State {
@@ -171,7 +172,7 @@ impl State {
                 error
             }
             Failure::Write(error) => {
-                let now_s = engine.host.now().steady_ms.seconds();
+                let now_s = engine.host.now().steady_ms.second();
                 if now_s - self.warned_s >= WARN_INTERVAL_S {
                     self.warned_s = now_s;
                     log::warning(&format!("Error writing to the AOF file: {why}"));

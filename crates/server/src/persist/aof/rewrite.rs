@@ -91,7 +91,7 @@ impl Aof {
             }
         }
 
-        claim.end_rewrite(now().steady_ms.seconds(), result.is_ok());
+        claim.end_rewrite(now().steady_ms.second(), result.is_ok());
     }
 
     /// Rewrites an AOF that has all data.

@@ -136,7 +136,7 @@ impl Aof {
             history::stop_log(engine);
         }
 
-        let _loading = engine.loading.begin(now().steady_ms.seconds(), bytes);
+        let _loading = engine.loading.begin(now().steady_ms.second(), bytes);
         let result = read_all(engine, &directory.path, &directory.manifest, settings, now, None);
 
         if was_on {
@@ -247,9 +247,9 @@ fn replace_by_memory(
     now: &dyn Fn() -> Now,
 ) -> io::Result<()> {
     let settings = &engine.settings();
-    let claim = engine.saves.claim_urgently(Work::Rewrite, now().steady_ms.seconds());
+    let claim = engine.saves.claim_urgently(Work::Rewrite, now().steady_ms.second());
     let base = save::write_base(engine, settings, &temporary(settings), now(), || Ok(()));
-    claim.end_rewrite(now().steady_ms.seconds(), base.is_ok());
+    claim.end_rewrite(now().steady_ms.second(), base.is_ok());
     let base = base?;
     if !is_empty(directory) {
         let copy = directory.path.join(format!(

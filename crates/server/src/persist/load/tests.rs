@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ochre_aof::manifest::Manifest;
 use ochre_base::cases;
-use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
+use ochre_base::clock::{Now, SteadySecond, SteadyTime, Ticks, UnixTime};
 use ochre_base::rng::Rng;
 use ochre_config::{Config, Environment, Settings, Value, table};
 use ochre_engine::engine::Engine;
@@ -127,7 +127,7 @@ fn fill(engine: &'static Engine) {
 
 fn snapshot(engine: &'static Engine, dir: &Path) -> Vec<u8> {
     let path = dir.join("sample.rdb");
-    let _claim = engine.saves.try_claim(Work::Copy, 0).unwrap();
+    let _claim = engine.saves.try_claim(Work::Copy, SteadySecond::ZERO).unwrap();
     let file = save::write_for_backup(engine, &path.with_extension("tmp"), now()).unwrap();
     file.commit(&path).unwrap();
     std::fs::read(path).unwrap()
