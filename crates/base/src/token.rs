@@ -42,7 +42,7 @@ pub enum Stop {
 /// Decides whether a running read must stop. Called under shard locks, so it may take only leaf
 /// locks.
 pub trait Watch: std::fmt::Debug + Send + Sync {
-    /// A reading of the monotonic clock, in nanoseconds.
+    /// A reading of the monotonic clock.
     fn now_ns(&self) -> Ticks;
 
     /// The reason to stop a read that has run for about `elapsed_ns`, if there is one.
@@ -94,7 +94,7 @@ thread_local! {
     static STEPS_LEFT: Cell<usize> = const { Cell::new(STEPS) };
     static DEADLINE_NS: Cell<Ticks> = const { Cell::new(Ticks::MAX) };
     static WATCH: RefCell<Option<Arc<dyn Watch>>> = const { RefCell::new(None) };
-    /// The time at which the command first polled its `Watch`, in nanoseconds.
+    /// The time at which the command first polled its `Watch`.
     static FIRST_POLL_NS: Cell<Option<Ticks>> = const { Cell::new(None) };
 }
 

@@ -23,7 +23,7 @@ pub struct Block {
     pub key_at: usize,
     /// The type of value that can serve the command.
     pub wants: Type,
-    /// Deadline in Unix milliseconds; `None` blocks forever.
+    /// Deadline; `None` blocks forever.
     pub deadline: Option<SteadyTime>,
     /// The reply on timeout.
     pub on_timeout: OnTimeout,
@@ -75,7 +75,7 @@ impl<'a> Ctx<'a> {
         self.data.env.now
     }
 
-    /// The time used for expiry checks, in Unix milliseconds: see
+    /// The time used for expiry checks: see
     /// [`Env::expiry_now`](crate::data::Env::expiry_now).
     #[inline]
     pub fn expiry_now(&self) -> UnixTime {

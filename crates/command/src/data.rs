@@ -53,7 +53,7 @@ pub struct Env<'a> {
     pub clock: AccessClock,
     /// The current time.
     pub now: Now,
-    /// The time used for expiry checks, in Unix milliseconds: `now`, or 0 for replicated commands,
+    /// The time used for expiry checks: `now`, or 0 for replicated commands,
     /// because the primary handles expiry.
     pub expiry_now: UnixTime,
     /// Hide expired keys instead of deleting them. Set on a replica, which waits for the primary's

@@ -9,8 +9,6 @@
 //! | A stolen token | A session ends with its user's rules, after 30 idle minutes, and after 12 hours |
 //! | Guessed passwords | Ten failures a minute for each address |
 //! | A slip of the hand | Changes are allowed for ten minutes at a time |
-//!
-//! Times are steady milliseconds.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

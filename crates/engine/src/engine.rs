@@ -88,7 +88,7 @@ struct Meter {
 /// A stopwatch for the periods in which a condition holds.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Stopwatch {
-    /// Time since which the condition has been true, in steady milliseconds.
+    /// Time since which the condition has been true.
     since_ms: Option<SteadyTime>,
     /// Total length of the earlier periods in which the condition was true, in milliseconds.
     ended_ms: i64,
@@ -554,7 +554,7 @@ impl Engine {
         *self.over_maxmemory.lock() = Stopwatch::default();
     }
 
-    /// The commands that are paused at `now_ms`, in steady milliseconds.
+    /// The commands that are paused at `now_ms`.
     #[inline]
     pub fn pause(&self, now_ms: SteadyTime) -> Pause {
         self.pauses.at(now_ms)
@@ -582,7 +582,7 @@ impl Engine {
         self.handovers.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records whether memory is above `maxmemory` at `now_ms`, in steady milliseconds.
+    /// Records whether memory is above `maxmemory` at `now_ms`.
     pub fn sample_over_maxmemory(&self, is_over: bool, now_ms: SteadyTime) {
         self.over_maxmemory.lock().sample(is_over, now_ms);
     }

@@ -250,7 +250,7 @@ pub struct Facts {
     pub os: String,
     /// Path of the executable.
     pub executable: String,
-    /// Start of the process in steady seconds.
+    /// Start of the process.
     pub started_s: SteadySecond,
     /// TCP port.
     pub port: u16,

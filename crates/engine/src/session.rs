@@ -113,7 +113,7 @@ impl Wait {
 pub struct Blocked {
     /// The client's place in the keys' queues; `None` if it has none.
     pub waiter: Option<Arc<Waiter>>,
-    /// The deadline, in steady milliseconds.
+    /// The deadline.
     pub deadline: Option<SteadyTime>,
     /// The reply on timeout.
     pub on_timeout: ochre_command::ctx::OnTimeout,
@@ -121,7 +121,7 @@ pub struct Blocked {
     pub acks: Option<AckWait>,
     /// The step of a slot migration that follows the acknowledgements, in place of a reply.
     pub next_step: Option<Box<dyn NextStep>>,
-    /// Start of the wait, in monotonic nanoseconds.
+    /// Start of the wait.
     pub since_ns: Ticks,
     /// Push messages that arrived while the client was being unblocked. They are sent after the
     /// reply.
@@ -243,7 +243,7 @@ pub struct ReplicaState {
     pub feed_source: FeedSource,
     /// While the stream is interleaved with the snapshot: the offset at which the replica's buffer is full.
     pub interleaves_until: Option<u64>,
-    /// Time at which the replica last took or acknowledged more data, in steady milliseconds.
+    /// Time at which the replica last took or acknowledged more data.
     pub took_ms: SteadyTime,
     /// Disconnect after the RDB transfer.
     pub rdb_only: bool,
@@ -297,7 +297,7 @@ pub struct Session {
     pub(crate) was_slow: bool,
     /// The last command that was expected to be slow has ended quickly.
     pub(crate) was_overestimated: bool,
-    /// Time at which the command joined the admission queue, in monotonic nanoseconds.
+    /// Time at which the command joined the admission queue.
     pub(crate) waiting_since_ns: Ticks,
     /// Time that the current command has spent in the admission queue, in microseconds.
     pub(crate) waited_us: u64,

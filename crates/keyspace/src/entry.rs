@@ -112,7 +112,7 @@ pub struct Entry<'a> {
     pub access: u32,
     /// The key's name.
     pub key: &'a [u8],
-    /// Absolute expiry in Unix milliseconds.
+    /// Absolute expiry.
     pub expiry: Option<UnixTime>,
     /// The inline value's bytes, or the index of a large value.
     pub value: &'a [u8],
@@ -174,7 +174,7 @@ fn expiry_form(expiry: Option<UnixTime>) -> (u8, usize) {
 }
 
 impl<'a> Entry<'a> {
-    /// Whether the key has not expired at `now`, in Unix milliseconds.
+    /// Whether the key has not expired at `now`.
     #[inline]
     pub fn is_live(&self, now: UnixTime) -> bool {
         !self.expiry.is_some_and(|at| has_expired(at, now))

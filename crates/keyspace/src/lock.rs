@@ -47,7 +47,7 @@ const BACKOFF_MAX: usize = 32;
 struct Cell {
     queue: Arc<Queue>,
     census: Arc<Census>,
-    /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
+    /// The time of the last command on the shard. The lock protects it.
     time_ms: AtomicTime<UnixTime>,
     /// The number of the last cut that has counted the shard's keys. The lock protects it.
     last_cut: std::sync::atomic::AtomicU64,

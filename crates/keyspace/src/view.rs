@@ -26,7 +26,7 @@ pub struct View<'s> {
 pub struct Listed<'s> {
     /// The key's name.
     pub name: &'s [u8],
-    /// The key's expiry, in Unix milliseconds.
+    /// The key's expiry.
     pub expiry: Option<UnixTime>,
     storage: Storage<'s>,
 }

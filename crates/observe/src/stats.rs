@@ -86,7 +86,7 @@ pub struct LoopStats {
     pub errors: BTreeMap<String, u64>,
     /// Total number of error replies.
     pub error_replies: u64,
-    /// The last command that the server's state has refused: the steady milliseconds, and the error code.
+    /// The last command that the server's state has refused: the time, and the error code.
     pub last_refusal: Option<(SteadyTime, &'static str)>,
     /// Number of commands executed.
     pub total_commands: u64,
@@ -138,7 +138,7 @@ pub struct LoopStats {
     pub migrations: u64,
     /// Number of event loop iterations.
     pub cycles: u64,
-    /// End of the last iteration, in steady milliseconds; `i64::MAX` for a dormant loop. Not merged.
+    /// End of the last iteration; [`SteadyTime::MAX`] for a dormant loop. Not merged.
     pub turned_ms: SteadyTime,
     /// Time spent in event loop iterations, excluding sleep, in microseconds.
     pub cycle_us: u64,

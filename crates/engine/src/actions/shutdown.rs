@@ -1,6 +1,6 @@
 //! Shutdown by SHUTDOWN, SIGTERM or SIGINT, including the wait for replicas.
 //!
-//! Writes are held (`Engine::pause_writes`), and the commands that run now may end. If replicas lag,
+//! Writes are paused (`Engine::pause_writes`), and the commands that run now may end. If replicas lag,
 //! the server then waits for up to `shutdown-timeout`, so that acknowledged writes reach them. An
 //! event loop calls [`tick`] at least every 100 ms. SHUTDOWN ABORT cancels the wait. The calling
 //! client blocks, and gets a reply only if the server keeps running.

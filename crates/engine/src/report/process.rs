@@ -89,7 +89,7 @@ pub(super) fn server(server: &Observed, out: &mut Report) {
         HZ: server.runtime.settings.hz,
         CONFIGURED_HZ: server.runtime.settings.hz,
         CLIENTS_HZ: 1,
-        LRU_CLOCK: (server.now.unix_ms.seconds()) & 0xFF_FFFF,
+        LRU_CLOCK: server.now.unix_ms.seconds() & 0xFF_FFFF,
         EXECUTABLE: facts.executable,
         CONFIG_FILE: file,
         IO_THREADS_ACTIVE: server.engine.active_loops() > 1,

@@ -122,7 +122,7 @@ fn round_up(deadline: SteadyTime) -> SteadyTime {
     deadline + 1
 }
 
-/// Blocks the client until `wait` is met, or until `deadline` in steady milliseconds.
+/// Blocks the client until `wait` is met, or until `deadline`.
 pub(crate) fn await_acks(
     cx: &mut Context<'_>,
     row: &Row,

@@ -121,7 +121,7 @@ pub fn resume(engine: &'static Engine, session: &mut Session) {
     }
 }
 
-/// Removes a client from all shared state. Never waits for a shard. `now_s` is steady time.
+/// Removes a client from all shared state. Never waits for a shard.
 pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: SteadySecond) {
     session.info.set_flag(FLAG_CLOSING, true);
     if let Some(step) = session.blocked().and_then(|blocked| blocked.next_step.as_ref()) {

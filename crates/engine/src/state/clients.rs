@@ -22,7 +22,7 @@ pub const RESERVED_CLIENTS: usize = 32;
 #[derive(Debug, Default)]
 pub struct Clients {
     last_id: AtomicU64,
-    /// Time of the last warning about an HTTP request, in steady seconds.
+    /// Time of the last warning about an HTTP request.
     http_warned_s: AtomicTime<SteadySecond>,
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
     /// The clients that were added beyond the limit, oldest first. Locked before `by_id`.
@@ -122,9 +122,9 @@ pub struct ClientInfo {
     pub is_unix: bool,
     /// The client runs on this machine. A browser behind a proxy does not, whatever `addr` says.
     pub is_local: bool,
-    /// Connection time, in steady seconds.
+    /// Connection time.
     pub created: SteadySecond,
-    /// Time of the last input, in steady seconds.
+    /// Time of the last input.
     pub last_seen: AtomicTime<SteadySecond>,
     /// Selected database.
     pub db: AtomicU16,
@@ -175,7 +175,7 @@ pub struct ClientInfo {
 pub struct Delay {
     /// The reason that the last attempt has found.
     pub reason: &'static Reason,
-    /// The time of the first attempt, in steady milliseconds.
+    /// The time of the first attempt.
     pub since_ms: SteadyTime,
 }
 

@@ -14,7 +14,7 @@ pub(crate) struct Compressor {
     pub(crate) is_running: AtomicBool,
     /// The rest between two runs of the thread.
     pub(crate) pacer: Mutex<Pacer>,
-    /// The monotonic time until which writers wait for the first round, in nanoseconds; 0 if none runs.
+    /// The monotonic time until which writers wait for the first round; 0 if none runs.
     pub(crate) awaited_until_ns: AtomicTicks,
     /// The last such round has found no dictionary in a well-filled server, so writers wait for no other.
     pub(crate) was_in_vain: AtomicBool,

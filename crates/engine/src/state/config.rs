@@ -137,7 +137,7 @@ impl RuntimeConfig {
     /// The access clock of the eviction policy at this Unix time.
     #[inline]
     pub fn access_clock(&self, shards: &Shards, unix_ms: UnixTime) -> AccessClock {
-        AccessClock { seconds: (unix_ms.seconds()) as u32, tick: shards.model.tick(), ..self.clock }
+        AccessClock { seconds: unix_ms.seconds() as u32, tick: shards.model.tick(), ..self.clock }
     }
 
     /// Passes the settings that concern memory to the keyspace.

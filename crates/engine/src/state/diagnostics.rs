@@ -29,10 +29,9 @@ pub struct Diagnostics {
     pub(crate) rest_until_s: AtomicI64,
     /// The counters and state of a second ago: the baseline for the next sample and its events.
     pub(crate) last: Mutex<Option<(Totals, ObservedState)>>,
-    /// The last disconnection of a client at a limit: the time in steady milliseconds, and the
-    /// limit's name in [`CLIENT_LIMITS`].
+    /// The last disconnection of a client at a limit: the time, and the limit's name in [`CLIENT_LIMITS`].
     pub(crate) last_cut_off: Mutex<Option<(SteadyTime, &'static str)>>,
-    /// The starts of the latest full synchronizations of replicas, in steady milliseconds.
+    /// The starts of the latest full synchronizations of replicas.
     full_syncs: Mutex<VecDeque<SteadyTime>>,
 }
 
@@ -47,7 +46,7 @@ impl Diagnostics {
         starts.push_back(now_ms);
     }
 
-    /// The number of full synchronizations that have begun after a time in steady milliseconds.
+    /// The number of full synchronizations that have begun after a time.
     pub(crate) fn full_syncs_since(&self, since_ms: SteadyTime) -> usize {
         self.full_syncs.lock().iter().filter(|start_ms| **start_ms > since_ms).count()
     }

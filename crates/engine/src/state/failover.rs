@@ -14,7 +14,7 @@ pub(crate) struct FailoverRequest {
     pub(crate) target: Option<Primary>,
     /// The target takes over at the timeout even if it lags.
     pub(crate) force: bool,
-    /// The deadline, in steady milliseconds.
+    /// The deadline.
     pub(crate) deadline_ms: Option<SteadyTime>,
 }
 

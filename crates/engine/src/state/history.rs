@@ -43,7 +43,7 @@ pub(crate) struct Start {
     pub(crate) loaded: Lineage,
     /// The replication offset of the loaded data.
     pub(crate) offset: u64,
-    /// The end of the load, in steady milliseconds.
+    /// The end of the load.
     pub(crate) at_ms: SteadyTime,
     /// The highest replication offset of the loaded data, or of any replica that was found not to
     /// be ahead.

@@ -54,7 +54,7 @@ pub struct HotKeys {
     pub(crate) active: AtomicBool,
     /// The sampling ratio: one in this many commands is recorded.
     pub(crate) ratio: AtomicU64,
-    /// Automatic end of tracking, in Unix milliseconds.
+    /// Automatic end of tracking.
     pub(crate) until_ms: AtomicTime<UnixTime>,
     pub(crate) tracking: Mutex<Option<Tracking>>,
     pub(crate) parts: Vec<Mutex<Part>>,

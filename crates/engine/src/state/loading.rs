@@ -16,7 +16,7 @@ pub struct Loading {
     aside: AtomicBool,
     /// See [`Loading::is_incomplete`].
     incomplete: AtomicBool,
-    /// Start time, in steady seconds.
+    /// Start time.
     began_s: AtomicTime<SteadySecond>,
     /// Total bytes to load; 0 if unknown.
     total_bytes: AtomicU64,
@@ -31,7 +31,7 @@ pub struct Loading {
 /// The progress of loading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Start time, in steady seconds.
+    /// Start time.
     pub began_s: SteadySecond,
     /// Total bytes to load; 0 if unknown.
     pub total_bytes: u64,

@@ -29,7 +29,7 @@ pub(crate) struct Paused {
 pub(crate) struct PausedKey {
     /// Number of migrations that pause writes to the key.
     pub(crate) count: usize,
-    /// End of the key's write pause, in steady milliseconds.
+    /// End of the key's write pause.
     pub(crate) until_ms: SteadyTime,
 }
 

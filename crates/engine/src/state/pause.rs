@@ -36,12 +36,12 @@ pub(crate) enum PauseCause {
 pub struct Pauses {
     bits: AtomicU32,
     until_ms: AtomicTime<SteadyTime>,
-    /// End of a cluster failover's write pause, in steady milliseconds.
+    /// End of a cluster failover's write pause.
     pub(crate) cluster_failover_ends_ms: AtomicTime<SteadyTime>,
 }
 
 impl Pauses {
-    /// The commands that wait at `now_ms`, in steady milliseconds.
+    /// The commands that wait at `now_ms`.
     #[inline]
     pub fn at(&self, now_ms: SteadyTime) -> Pause {
         let mut bits = self.bits.load(Ordering::Acquire);
@@ -60,7 +60,7 @@ impl Pauses {
         self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
     }
 
-    /// The pause's reason as INFO shows it, and its end in steady milliseconds; 0 without a
+    /// The pause's reason as INFO shows it, and its end; 0 without a
     /// deadline.
     pub(crate) fn reason(&self) -> (&'static str, SteadyTime) {
         let is_paused_by =
@@ -89,7 +89,7 @@ impl Pauses {
         }
     }
 
-    /// End of CLIENT PAUSE, in steady milliseconds.
+    /// End of CLIENT PAUSE.
     #[inline]
     pub fn until_ms(&self) -> SteadyTime {
         self.until_ms.load(Ordering::Relaxed)

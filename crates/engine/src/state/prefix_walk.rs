@@ -24,7 +24,7 @@ pub struct PrefixWalk {
 pub struct Usage {
     /// Number of keys that were visited.
     pub visited: u64,
-    /// End of the scan, in steady milliseconds; `None` while the groups are estimates.
+    /// End of the scan; `None` while the groups are estimates.
     pub ended_ms: Option<SteadyTime>,
     /// The largest groups, in descending order.
     pub groups: Vec<Group>,

@@ -68,7 +68,7 @@ pub enum Freshness {
     Unknown,
     /// The data was dropped, or belongs to another shard. Its replication offset means nothing.
     Unrelated,
-    /// The data was current at this time, in steady milliseconds.
+    /// The data was current at this time.
     At(SteadyTime),
 }
 
@@ -90,9 +90,9 @@ pub(crate) enum Relocation {
 pub struct LinkView {
     /// The link's state.
     pub state: LinkState,
-    /// Time of the last data from the primary, in steady milliseconds.
+    /// Time of the last data from the primary.
     pub last_io_ms: SteadyTime,
-    /// Time at which the link went down, in steady milliseconds.
+    /// Time at which the link went down.
     pub down_since_ms: SteadyTime,
     /// Offset up to which the stream was received.
     pub received: u64,

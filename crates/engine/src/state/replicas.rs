@@ -47,7 +47,7 @@ pub struct Replica {
     pub acknowledged: AtomicU64,
     /// The offset that the replica has acknowledged as synced to disk.
     pub synced: AtomicU64,
-    /// Time of the last acknowledgement, in steady milliseconds.
+    /// Time of the last acknowledgement.
     pub acknowledged_ms: AtomicTime<SteadyTime>,
     /// The replica used PSYNC, so it sends acknowledgements.
     pub acknowledges: bool,
@@ -107,7 +107,7 @@ impl Replica {
         self.group_link.is_some() || !group.is_on()
     }
 
-    /// Whether the replica is online and has acknowledged since `since`, in steady milliseconds.
+    /// Whether the replica is online and has acknowledged since `since`.
     pub fn is_good(&self, since: SteadyTime) -> bool {
         let online = self.online.load(Ordering::Relaxed);
         online && self.acknowledged_ms.load(Ordering::Relaxed) >= since
@@ -148,7 +148,7 @@ pub struct Replicas {
     pub(crate) waiting_count: AtomicUsize,
     /// The replication offset after the most recent REPLCONF GETACK.
     pub(crate) asked_at: AtomicU64,
-    /// Time since which there has been no replica, in steady milliseconds.
+    /// Time since which there has been no replica.
     alone_since_ms: AtomicTime<SteadyTime>,
     /// A replica that accepts CLUSTER SETSLOT from its primary has connected. Redis does not accept it.
     pub(crate) accept_setslot: AtomicBool,

@@ -44,7 +44,7 @@ pub(crate) struct Slow {
     pub(crate) name: Vec<u8>,
     /// The arguments of the command that started the script.
     pub(crate) command: Vec<Vec<u8>>,
-    /// Start time, in monotonic nanoseconds.
+    /// Start time.
     pub(crate) since_ns: Ticks,
     /// The handle on which a command waits if it must run after this script.
     pub(crate) obstacle: Obstacle,

@@ -36,7 +36,7 @@ pub struct Order {
 #[derive(Debug)]
 pub(crate) struct Stage {
     pub(crate) order: Order,
-    /// End of the wait for replicas, in steady milliseconds.
+    /// End of the wait for replicas.
     pub(crate) deadline_ms: SteadyTime,
     /// The version of the barrier after which no write runs.
     pub(crate) barrier: u64,

@@ -172,7 +172,7 @@ impl Move {
         self.progress().state
     }
 
-    /// Start of the current step, in steady seconds.
+    /// Start of the current step.
     pub(crate) fn changed_s(&self) -> SteadySecond {
         self.progress().changed_s
     }

@@ -101,18 +101,18 @@ pub struct SnapshotStatus {
     aof_failed: AtomicBool,
     /// Promotions that have left the AOF without some writes. A rewrite that begins later closes the gap.
     pub aof_gaps: AtomicU64,
-    /// Time of a replica's last warning about disk errors, in steady milliseconds.
+    /// Time of a replica's last warning about disk errors.
     warned_ms: AtomicTime<SteadyTime>,
 }
 
 /// The status of saves, AOF rewrites and backups. Returned by [`SnapshotStatus::state`].
 #[derive(Debug, Clone, Default)]
 pub struct State {
-    /// End of the last successful save, in steady seconds.
+    /// End of the last successful save.
     pub last_s: SteadySecond,
     /// Duration of the last background save, if any, in seconds.
     pub took_s: Option<i64>,
-    /// Start of the running snapshot, in steady seconds.
+    /// Start of the running snapshot.
     pub began_s: SteadySecond,
     /// The change counter at the start of the last successful save.
     pub dirty: u64,
@@ -121,7 +121,7 @@ pub struct State {
     running: Option<Work>,
     /// A save is scheduled to start as soon as possible.
     pub scheduled: bool,
-    /// Time of the last attempt, in steady seconds.
+    /// Time of the last attempt.
     pub tried_s: SteadySecond,
     /// Keys loaded at startup.
     pub loaded_keys: u64,
@@ -133,7 +133,7 @@ pub struct State {
     pub rewrite_took_s: Option<i64>,
     /// Rewrites that have failed since the last one that succeeded.
     pub failed_rewrites: u64,
-    /// Earliest time of the next automatic AOF rewrite, in steady seconds. Retries are delayed
+    /// Earliest time of the next automatic AOF rewrite. Retries are delayed
     /// because each failure leaves another incremental file.
     pub rewrite_not_before_s: SteadySecond,
     /// The running snapshot's number of keys written, and its total number of keys.

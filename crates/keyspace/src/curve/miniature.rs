@@ -58,7 +58,7 @@ impl Miniature {
 
     /// The position of a key that has not expired.
     pub(super) fn find(&mut self, id: KeyId, now_ms: UnixTime) -> Option<usize> {
-        self.order.clock = AccessClock { seconds: (now_ms.seconds()) as u32, ..self.order.clock };
+        self.order.clock = AccessClock { seconds: now_ms.seconds() as u32, ..self.order.clock };
         let at = *self.positions.get(&id)? as usize;
         if self.residents[at].expiry < now_ms {
             self.remove(at);

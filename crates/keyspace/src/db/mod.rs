@@ -101,7 +101,7 @@ pub enum Detached {
 pub struct TakenValue {
     /// The value in its stored form.
     pub value: Detached,
-    /// The key's expiry, in Unix milliseconds.
+    /// The key's expiry.
     pub expiry: Option<UnixTime>,
     /// The key's LRU or LFU access clock.
     pub access: u32,

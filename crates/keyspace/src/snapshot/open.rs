@@ -36,7 +36,7 @@ pub struct Ticket {
     pub db: DbIndex,
     /// The key's name when the snapshot began.
     pub key: Box<[u8]>,
-    /// The key's expiry in Unix milliseconds.
+    /// The key's expiry.
     pub expiry: Option<UnixTime>,
     /// The key's access clock.
     pub access: u32,

@@ -87,7 +87,7 @@ pub(crate) struct Connection {
     pub(crate) hung_up: bool,
     /// A write has failed. The connection is closed once its input has run.
     pub(crate) cannot_write: bool,
-    /// TLS handshake deadline in steady milliseconds; `None` once the handshake is done.
+    /// TLS handshake deadline; `None` once the handshake is done.
     pub(crate) handshake_until: Option<SteadyTime>,
     /// Steady second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<SteadySecond>,
@@ -102,7 +102,7 @@ pub(crate) struct Connection {
 /// A connection's wait for the memory of its input.
 #[derive(Debug)]
 struct Starvation {
-    /// The start of the wait, in steady milliseconds.
+    /// The start of the wait.
     since_ms: SteadyTime,
     /// The size of the buffer that it waits for.
     bytes: usize,

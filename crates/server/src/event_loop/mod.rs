@@ -217,14 +217,14 @@ struct Io {
     /// role or the slot map.
     outdated: Vec<u64>,
     schedule: Schedule,
-    /// Listeners that may have more connections, and when to retry, in steady milliseconds.
+    /// Listeners that may have more connections, and when to retry.
     unaccepted: Vec<(usize, SteadyTime)>,
-    /// Timeouts of blocked clients and of handshakes, and retries of starved connections: the time in
-    /// steady milliseconds, and the client's ID.
+    /// Timeouts of blocked clients and of handshakes, and retries of starved connections: the time,
+    /// and the client's ID.
     timers: BTreeSet<(SteadyTime, u64)>,
     /// Clients whose postponed commands this loop retries, in the order of their arrival.
     paused: VecDeque<u64>,
-    /// The earliest deadline among `paused`, in steady milliseconds.
+    /// The earliest deadline among `paused`.
     retry_paused_at: Option<SteadyTime>,
     memory: limits::MemoryWatch,
     meter: load::Meter,
@@ -236,7 +236,7 @@ struct Io {
     gathering: bool,
     /// Log end offset and time in ticks when replicas, of this and other loops, were last fed.
     fed: (u64, Ticks),
-    /// Time of the last PING to replicas, in steady milliseconds.
+    /// Time of the last PING to replicas.
     pinged_ms: SteadyTime,
     /// The role version last applied to blocked clients.
     role_version: u64,

@@ -11,7 +11,7 @@
 //! Otherwise their first acknowledgement would be ambiguous.
 //!
 //! Replicas are fed at the end of an iteration. A long one also feeds them between the clients' turns,
-//! because it can write more than a socket recovery_files.
+//! because it can write more than a socket holds.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;

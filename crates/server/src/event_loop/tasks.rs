@@ -65,7 +65,7 @@ pub(super) const TASKS: &[Task] = &[
 #[derive(Debug)]
 pub(super) struct TaskState {
     huge_pages: HugePages,
-    /// Time of the next check of resident memory, in nanoseconds.
+    /// Time of the next check of resident memory.
     resident_due_ns: Ticks,
 }
 

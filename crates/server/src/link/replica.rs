@@ -57,7 +57,7 @@ pub(super) struct LinkThread {
     resumable: Option<bool>,
     follower: Follower,
     safety_copy: SafetyCopy,
-    /// The time at which the link went down, in steady milliseconds.
+    /// The time at which the link went down.
     down_since_ms: SteadyTime,
 }
 

@@ -512,7 +512,7 @@ fn header(
     origin: Option<&Origin>,
     writer: &mut RdbWriter<IoSink<impl Write>>,
 ) -> io::Result<()> {
-    let ctime = (now.unix_ms.seconds()).to_string();
+    let ctime = now.unix_ms.seconds().to_string();
     let used = ochre_base::memory::used().to_string();
     let mut facts: Vec<(&[u8], &[u8])> = vec![
         (form.server.version_fact().as_bytes(), form.version.as_bytes()),

@@ -45,7 +45,7 @@ pub(super) struct Share<'c> {
     /// The current share, in percent of one CPU.
     percent: u64,
     pacer: Pacer,
-    /// Start of the current work slice, in nanoseconds.
+    /// Start of the current work slice.
     worked_from_ns: Ticks,
     /// The thread's CPU time at the start of the slice.
     taken_ns: u64,

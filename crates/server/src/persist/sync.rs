@@ -59,7 +59,7 @@ struct Queue {
 #[derive(Debug, Clone)]
 struct Waiting {
     request: SyncRequest,
-    /// Start of the wait, in steady milliseconds.
+    /// Start of the wait.
     since_ms: SteadyTime,
 }
 

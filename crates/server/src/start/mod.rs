@@ -4,7 +4,8 @@
 //! - [`serve`]: that program, from its configuration to its exit;
 //! - [`embedded`]: a server in another program's process;
 //! - [`running`]: the sockets, data and threads of both;
-//! - [`host`]: the services that the engine gets from the process.
+//! - [`host`]: the services that the engine gets from the process;
+//! - [`actions`]: what CONFIG SET does to the process.
 
 mod actions;
 pub(crate) mod boot;

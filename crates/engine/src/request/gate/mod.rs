@@ -205,17 +205,18 @@ impl Gate {
         // The compiler would not unroll a loop of this length, and would call each condition by pointer.
         macro_rules! arm_rules {
             ($($bit:literal)*) => {
-                const { assert!([$($bit),*].len() == RULES.len(), "each rule needs its number here") };
-                $(match const { RULES[$bit].is_armed } {
-                    _ if RULES[$bit].origins & origin == 0 => {}
-                    Some(is_armed) => gate.state_rules |= u64::from(is_armed(cx)) << $bit,
-                    None => gate.form_rules |= 1 << $bit,
+                $(match const { if $bit < RULES.len() { Some(&RULES[$bit]) } else { None } } {
+                    Some(rule) if rule.origins & origin != 0 => match rule.is_armed {
+                        Some(is_armed) => gate.state_rules |= u64::from(is_armed(cx)) << $bit,
+                        None => gate.form_rules |= 1 << $bit,
+                    },
+                    _ => {}
                 })*
             };
         }
         arm_rules!(
-            0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17
-            18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35
+            0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31
+            32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63
         );
         gate
     }

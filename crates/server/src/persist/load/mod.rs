@@ -378,7 +378,7 @@ fn log_aux_field(engine: &Engine, now: Now, family: Family, item: Item) {
             log::notice(&format!("Loading RDB produced by Valkey version {text}"));
         }
         (b"ctime", Ok(written_s)) => {
-            let age = (now.unix_ms.seconds()).saturating_sub(written_s).max(0);
+            let age = now.unix_ms.seconds().saturating_sub(written_s).max(0);
             log::notice(&format!("RDB age {age} seconds"));
         }
         (b"used-mem", Ok(bytes)) => {

@@ -12,7 +12,7 @@ use super::*;
 use crate::persist::load::tests::{Client, run as run_line, server};
 
 /// `K` is a key, `V` a value or member, `N` a number, `T` a future time, `D` a database. Random
-/// commands (SPOP) are omitted, because an AOF recovery_files their effects.
+/// commands (SPOP) are omitted, because an AOF holds their effects.
 const COMMANDS: &[&str] = &[
     "SET K V",
     "SET K N PXAT T",
