@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Addresses to listen on. `*` is every IPv4 address, and `::*` every IPv6 address. The \
          prefix `-` makes an address optional.",
     )
-    .actions(&["listen"]),
+    .actions(&["bind"]),
     row(
         "bind-source-addr",
         Kind::Text,

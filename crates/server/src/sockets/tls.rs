@@ -137,12 +137,14 @@ impl Tls {
         Ok(Prepared { made: make(options, wanted)?, stamp })
     }
 
-    /// Installs a configuration.
-    pub(crate) fn put(&self, prepared: Prepared) {
+    /// Installs a configuration, and returns the previous one for a rollback.
+    pub(crate) fn put(&self, prepared: Prepared) -> Prepared {
         let mut state = self.state();
         state.version += 1;
-        state.made = prepared.made;
-        state.stamp = prepared.stamp;
+        Prepared {
+            made: std::mem::replace(&mut state.made, prepared.made),
+            stamp: std::mem::replace(&mut state.stamp, prepared.stamp),
+        }
     }
 
     /// Wraps an accepted connection in TLS. Its event loop performs the handshake.

@@ -1,8 +1,8 @@
 //! What CONFIG SET does to the process: it opens ports, changes the directory, switches the AOF.
 //!
 //! A directive's row names its actions, and [`ACTIONS`] has their functions. An action makes the process
-//! match the settings that it is given, whatever state it finds. So there is one rollback for all: if an action
-//! fails, it and the earlier ones run again with the old settings, in reverse order.
+//! match the settings that it is given. If it fails, it has changed nothing. Otherwise it returns its [`Undo`].
+//! So there is one rollback for all: after a failure, the earlier actions are undone in reverse order.
 //!
 //! Failure: a rollback can fail too, as when another program has taken the old port. That is logged, and
 //! the rollback goes on with the other actions.
@@ -34,9 +34,10 @@ const ACTIONS: &[(&str, Action)] = &[
     ("tls", Fallible(load_tls)),
     ("change-dir", Fallible(change_dir)),
     ("oom-score", Fallible(set_oom_score)),
-    ("metrics", Fallible(open_metrics)),
-    ("console", Fallible(open_console)),
-    ("listen", Fallible(listen)),
+    ("metrics", Fallible(|change| move_web_port(change, open_metrics))),
+    ("console", Fallible(|change| move_web_port(change, open_console))),
+    ("listen", Fallible(|change| listen(change, Cause::Port))),
+    ("bind", Fallible(|change| listen(change, Cause::Bind))),
     ("allocator-thread", Final(switch_allocator_thread)),
     ("check-maxmemory", Final(|change| container::check_maxmemory(change.settings))),
     ("note-writable", Final(note_writable)),
@@ -48,8 +49,8 @@ const ACTIONS: &[(&str, Action)] = &[
 /// The function of an action. The fallible ones come first in [`ACTIONS`], so no other is ever rolled back.
 #[derive(Clone, Copy)]
 enum Action {
-    /// It can refuse the change, and it undoes its effect when it gets the old settings.
-    Fallible(fn(&Change<'_>) -> Result<(), Cause>),
+    /// It can refuse the change, and then has no effect.
+    Fallible(FallibleFn),
     /// It cannot fail.
     Final(fn(&Change<'_>)),
     /// It cannot fail, and is so cheap that it runs after every change. No directive names it.
@@ -57,6 +58,16 @@ enum Action {
 }
 
 use Action::{Always, Fallible, Final};
+
+type FallibleFn = fn(&Change<'_>) -> Result<Undo, Cause>;
+
+/// The way to undo an action that has succeeded.
+enum Undo {
+    /// Run the action again with the old settings. This is the usual choice.
+    RunAgain,
+    /// Call this, because the old settings are not enough: a file that they name may have changed.
+    Call(Box<dyn FnOnce()>),
+}
 
 /// The input of an action.
 struct Change<'a> {
@@ -121,8 +132,8 @@ pub(super) fn apply(
     settings: &Settings,
     changed: &[Id],
 ) -> Result<(), SetError> {
-    let mut started = Vec::new();
-    let result = run_all(&Change { process, engine, settings }, changed, &mut started);
+    let mut done = Vec::new();
+    let result = run_all(&Change { process, engine, settings }, changed, &mut done);
     let Err(NotApplied { id, cause }) = result else { return Ok(()) };
 
     log::warning(&format!(
@@ -131,22 +142,26 @@ pub(super) fn apply(
         id.directive().name
     ));
     let old = Change { process, engine, settings: &engine.settings() };
-    for (name, run) in started.into_iter().rev() {
-        if let Err(cause) = run(&old) {
-            log::warning(&format!("Cannot restore the previous settings ({name}): {cause}"));
+    for (run, undo) in done.into_iter().rev() {
+        match undo {
+            Undo::RunAgain => report_rollback(run(&old).map(drop)),
+            Undo::Call(restore) => restore(),
         }
     }
     Err(SetError::not_applied(id, cause.to_string()))
 }
 
-/// A fallible action with its name.
-type Started = (&'static str, fn(&Change<'_>) -> Result<(), Cause>);
+fn report_rollback(result: Result<(), Cause>) {
+    if let Err(cause) = result {
+        log::warning(&format!("Cannot restore the previous settings: {cause}"));
+    }
+}
 
-/// Runs the actions until one fails. Lists the fallible ones in `started`, with the one that has failed.
+/// Runs the actions until one fails. Lists the fallible ones that have succeeded in `done`.
 fn run_all(
     change: &Change<'_>,
     changed: &[Id],
-    started: &mut Vec<Started>,
+    done: &mut Vec<(FallibleFn, Undo)>,
 ) -> Result<(), NotApplied> {
     if !instance::owns_process()
         && let Some(refused) = refused_if_embedded(change.settings)
@@ -158,8 +173,7 @@ fn run_all(
         let named_by = changed.iter().find(|id| id.directive().actions.contains(name));
         match (*action, named_by) {
             (Fallible(run), Some(id)) => {
-                started.push((name, run));
-                run(change).map_err(|cause| cause.of(*id))?;
+                done.push((run, run(change).map_err(|cause| cause.of(*id))?));
             }
             (Final(run), Some(_)) | (Always(run), _) => run(change),
             (Fallible(_) | Final(_), None) => {}
@@ -207,9 +221,9 @@ pub(super) fn open_web(
 }
 
 /// Refuses a value of `min-sync-replicas` that cannot take effect now.
-fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
     if [0, engine.settings().sync_replicas].contains(&settings.sync_replicas) {
-        return Ok(());
+        return Ok(Undo::RunAgain);
     }
     if engine.group.is_on() {
         return Err(Cause::GroupIsOn);
@@ -219,34 +233,48 @@ fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<(), Caus
     let moves_slots = is_running(Side::Export)
         || is_running(Side::Import)
         || !engine.cluster.open_slots().is_empty();
-    if moves_slots { Err(Cause::SlotsMove) } else { Ok(()) }
+    if moves_slots { Err(Cause::SlotsMove) } else { Ok(Undo::RunAgain) }
 }
 
-fn allow_open_files(&Change { process, settings, .. }: &Change<'_>) -> Result<(), Cause> {
-    if !instance::owns_process() {
-        return Ok(());
+fn allow_open_files(&Change { process, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
+    if instance::owns_process() {
+        open_files::allow(settings.maxclients, process.loops)
+            .map_err(|most| Cause::OpenFiles { most })?;
     }
-    open_files::allow(settings.maxclients, process.loops).map_err(|most| Cause::OpenFiles { most })
+    Ok(Undo::RunAgain)
 }
 
-fn load_tls(&Change { process, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+fn load_tls(&Change { process, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
     let prepared = Tls::prepare(settings).map_err(|_| Cause::Tls)?;
-    process.listening.tls.put(prepared);
-    Ok(())
+    let tls = &process.listening.tls;
+    let previous = tls.put(prepared);
+    Ok(Undo::Call(Box::new(move || drop(tls.put(previous)))))
 }
 
-fn change_dir(&Change { engine, settings, .. }: &Change<'_>) -> Result<(), Cause> {
+fn change_dir(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
     if settings.append_only && settings.dir != engine.settings().dir {
         return Err(Cause::AofIsOn);
     }
-    enter_dir(&settings.dir).map(drop).map_err(Cause::Directory)
+    enter_dir(&settings.dir).map_err(Cause::Directory)?;
+    Ok(Undo::RunAgain)
 }
 
-fn set_oom_score(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+fn set_oom_score(&Change { process, engine, settings }: &Change<'_>) -> Result<Undo, Cause> {
     process.oom_score.change(settings.oom_score, engine.primary_link.is_on()).map_err(|error| {
         log::warning(&format!("Unable to write oom_score_adj: {error}"));
         Cause::OomScore
-    })
+    })?;
+    Ok(Undo::RunAgain)
+}
+
+/// A web port that cannot be opened is closed, so this goes back to the old one.
+fn move_web_port(
+    change: &Change<'_>,
+    open: fn(&Change<'_>) -> Result<(), Cause>,
+) -> Result<Undo, Cause> {
+    let old = Change { settings: &change.engine.settings(), ..*change };
+    open(change).inspect_err(|_| report_rollback(open(&old)))?;
+    Ok(Undo::RunAgain)
 }
 
 fn open_metrics(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
@@ -263,12 +291,9 @@ fn open_console(&Change { process, engine, settings }: &Change<'_>) -> Result<()
     process.console.change(place, process.clock, &process.listening.tls, site).map_err(Cause::Web)
 }
 
-fn listen(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
-    let has_new_addresses = settings.bind != engine.settings().bind;
-    process
-        .listening
-        .change(settings)
-        .map_err(|_| if has_new_addresses { Cause::Bind } else { Cause::Port })
+fn listen(change: &Change<'_>, refusal: Cause) -> Result<Undo, Cause> {
+    change.process.listening.change(change.settings).map_err(|_| refusal)?;
+    Ok(Undo::RunAgain)
 }
 
 fn switch_allocator_thread(change: &Change<'_>) {

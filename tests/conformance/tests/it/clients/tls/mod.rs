@@ -281,6 +281,24 @@ fn certificates_are_reloaded() {
 }
 
 #[test]
+fn a_refused_change_restores_tls_without_reading_the_old_files() {
+    let setup = Setup::new("rollback");
+    let server = setup.server(&[]);
+    setup.write(&setup.issue("next"));
+    std::fs::remove_file(setup.dir().join("server.key")).unwrap();
+
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (dir, port) = (setup.dir().display(), taken.local_addr().unwrap().port());
+    let refusal = server.plain.client().shown(&format!(
+        "CONFIG SET tls-cert-file {dir}/next.crt tls-key-file {dir}/next.key tls-auth-clients no port {port}"
+    ));
+    assert!(refusal.contains("Unable to listen on this port"), "{refusal}");
+
+    assert!(setup.try_client(&server, Some(&setup.issue("client"))).is_ok());
+    assert!(setup.try_client(&server, None).is_err(), "a client still needs a certificate");
+}
+
+#[test]
 fn config_set_opens_and_closes_the_tls_port() {
     let setup = Setup::new("ports");
     let mut server = setup.server(&[]);
