@@ -408,6 +408,11 @@ impl Connection {
             return (0, 0);
         }
 
+        // A command may run for long, and does not wait meanwhile.
+        if self.delayed_since_ms.is_some() {
+            *self.session.info.delay.lock() = None;
+        }
+
         // The acknowledgements of a link must not wait for its output.
         let is_link = self.session.replica.is_some() || self.session.import.is_some();
         let must_stop_early = self.stuck && self.must_wait_for_reader(shared);

@@ -70,7 +70,7 @@ pub(super) enum Every {
     Tick,
     /// At each tick, and after each `Message::Wake`.
     TickOrWake,
-    /// At the first tick of each second.
+    /// Once a second. Two runs are at least 1,000 ms apart.
     Second,
 }
 
@@ -178,8 +178,10 @@ impl Again {
 pub(super) struct Schedule {
     next: Again,
     /// The time of the last tick, and the steady time of the last one that began a second.
-    ticked_ns: Option<Ticks>,
+    ticked_ns: Ticks,
     second_ms: SteadyTime,
+    /// The end of that second. A tick comes then, even if its period has not passed.
+    second_ends_ns: Ticks,
     /// The tasks whose period has passed, and that have not run yet.
     due: Tasks,
     /// `None` while another thread runs the parked tasks.
@@ -204,23 +206,23 @@ impl Schedule {
     }
 
     /// Makes the periodic tasks due if a tick has come. Returns the time of the next one.
-    fn tick(&mut self, worker: &Worker, now_ns: Ticks) -> Ticks {
-        let period_ns = 1_000_000_000 / u64::from(worker.runtime.settings.hz.max(1));
-        if let Some(ticked_ns) = self.ticked_ns
-            && now_ns < ticked_ns + period_ns
-        {
-            return ticked_ns + period_ns;
+    fn tick(&mut self, hz: u32, now_ms: SteadyTime, now_ns: Ticks) -> Ticks {
+        let period_ns = 1_000_000_000 / u64::from(hz.max(1));
+        let next_ns = (self.ticked_ns + period_ns).min(self.second_ends_ns);
+        if now_ns < next_ns {
+            return next_ns;
         }
 
-        self.ticked_ns = Some(now_ns);
+        self.ticked_ns = now_ns;
         self.due |= EACH_TICK;
-        // Seconds are steady time, so that they pass when a test advances the clock. The allowance keeps a tick
-        // that comes a moment early from delaying them by a whole period.
-        if worker.now.steady_ms - self.second_ms >= 1000 - (period_ns / 2_000_000) as i64 {
-            self.second_ms = worker.now.steady_ms;
+        // Seconds are steady time, so that they pass when a test advances the clock.
+        if now_ms >= self.second_ms + 1000 {
+            self.second_ms = now_ms;
             self.due |= EACH_SECOND;
         }
-        now_ns + period_ns
+        let left_ms = (self.second_ms + 1000 - now_ms).min(1000);
+        self.second_ends_ns = now_ns + left_ms as u64 * 1_000_000;
+        (now_ns + period_ns).min(self.second_ends_ns)
     }
 }
 
@@ -317,7 +319,8 @@ impl EventLoop {
 
     fn run_due_tasks(&mut self, iteration: Duration, now_ns: Ticks) {
         let schedule = &mut self.io.schedule;
-        let next_tick = Again::at(schedule.tick(&self.worker, now_ns));
+        let Worker { runtime, now, .. } = &*self.worker;
+        let next_tick = Again::at(schedule.tick(runtime.settings.hz, now.steady_ms, now_ns));
         // If another thread takes over below, it finds these times.
         schedule.next = next_tick;
         if self.worker.index != 0 {
@@ -349,5 +352,24 @@ impl EventLoop {
         if let Some(parked) = &schedule.parked {
             schedule.next = schedule.next.min(parked.next());
         }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn seconds_are_neither_short_nor_long_at_any_hz() {
+    for (hz, late_ns) in [1, 3, 10, 50, 500].into_iter().flat_map(|hz| [(hz, 0), (hz, 700_000)]) {
+        let mut schedule = Schedule::default();
+        let mut now_ns = Ticks::ZERO;
+        let mut seconds = Vec::new();
+        while seconds.len() < 20 {
+            let now_ms = SteadyTime::from_millis(5000 + (now_ns.as_nanos() / 1_000_000) as i64);
+            now_ns = schedule.tick(hz, now_ms, now_ns) + late_ns;
+            if std::mem::take(&mut schedule.due) & EACH_SECOND != 0 {
+                seconds.push(now_ms);
+            }
+        }
+        let is_right = |pair: &[SteadyTime]| (1000..=1002).contains(&(pair[1] - pair[0]));
+        assert!(seconds.windows(2).all(is_right), "hz {hz}: {seconds:?}");
     }
 }

@@ -69,8 +69,6 @@ impl EventLoop {
             return;
         }
         self.with_connection(index, |connection, resources| {
-            // The command may run for long, and does not wait meanwhile.
-            *connection.session.info.delay.lock() = None;
             delivery::resume(resources.engine, &mut connection.session);
             run_buffered(connection, resources)
         });
