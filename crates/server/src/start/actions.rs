@@ -209,8 +209,8 @@ pub(super) fn refused_if_embedded(settings: &Settings) -> Option<NotApplied> {
     .find_map(|(is_refused, id, why)| is_refused.then(|| why.of(id)))
 }
 
-/// Opens the ports of the metrics and the console at the start.
-pub(super) fn open_web(
+/// Runs the actions that the start needs too, just before the event loops begin. A failure ends the start.
+pub(super) fn run_at_start(
     process: &Process,
     engine: &'static Engine,
     settings: &Settings,

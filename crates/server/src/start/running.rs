@@ -419,7 +419,7 @@ impl Running {
         let shared = self.shared;
         // Once a loop runs, only CONFIG SET may change the ports.
         let settings = &engine.settings();
-        super::actions::open_web(self.host, engine, settings).map_err(io::Error::other)?;
+        super::actions::run_at_start(self.host, engine, settings).map_err(io::Error::other)?;
         let (lazy_free, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
         for (index, poll) in polls.into_iter().enumerate() {
