@@ -195,7 +195,7 @@ fn change(shards: &Shards, what: u8, n: u16, size: u16) {
             db.put(key, slot, NewValue::Raw(&text), expiry.map(UnixTime::from_millis), 0);
         }
         (4, Some(slot)) => {
-            db.set_expiry(slot, Some(UnixTime::from_millis(i64::from(size) + 2_000_000_000_000)))
+            db.set_expiry(slot, Some(UnixTime::from_millis(i64::from(size) + 2_000_000_000_000)));
         }
         (5, Some(slot)) => drop(db.remove(slot)),
         (6, Some(slot)) => {

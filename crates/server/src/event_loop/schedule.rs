@@ -299,7 +299,7 @@ impl ParkedTasks {
 
         self.behind &= self.unfinished;
         if let Some((began_ns, ended_ns)) = on_keys {
-            let effort = u32::from(worker.runtime.settings.active_expire_effort.max(1));
+            let effort = worker.runtime.settings.active_expire_effort.max(1);
             let burst = BURST + BURST / 2 * (effort - 1);
             let pace =
                 Pace { percent: u64::from(100 / SHARE), burst, longest_rest: STEP * (SHARE - 1) };
