@@ -131,7 +131,7 @@ impl Value {
             Self::Set(Set::Table(table)) => table.len(),
             Self::Zset(Zset::Tree(tree)) => tree.len(),
             Self::Hash(Hash::Table(table)) => table.len(),
-            Self::Stream(stream) => stream.len() as usize,
+            Self::Stream(stream) => stream.len() as usize + stream.groups().len(),
             _ => 0,
         };
         elements > bytes / 16 || self.heap_bytes() > bytes

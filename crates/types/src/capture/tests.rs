@@ -454,16 +454,17 @@ impl Subject for OfStream {
                 stream.trim(&trim(Bound::From(id), false, References::Remove));
             }
             37 if stream.len() == 0 => stream.last_id = id,
-            38 => {
-                let name = [b'a' + rng.below(3) as u8];
+            38 => stream.set_entries_added(stream.len() + rng.below(3)),
+            39..=44 => {
+                let name = [b'a' + rng.below(5) as u8];
                 if rng.below(3) == 0 {
                     stream.remove_group(&name);
                 } else {
-                    stream.add_group(&name, Group::new(id, None));
+                    stream.add_group(&name, Group::new(id, Some(rng.below(99) as i64)));
                 }
             }
             _ => {
-                let name = [b'a' + rng.below(3) as u8];
+                let name = [b'a' + rng.below(5) as u8];
                 if let Some(group) = stream.group_mut(&name) {
                     change_group(group, id, rng);
                 }
@@ -524,6 +525,18 @@ fn a_stream_capture_ignores_later_writes() {
         let model = stream_content(&Stream::new());
         trial::<OfStream>(seed, Value::Stream(Box::default()), model);
     }
+}
+
+/// Otherwise the shard stays locked while all groups are copied, and a replica falls behind (seed 281 of twin).
+#[test]
+fn a_stream_capture_begins_without_touching_the_groups() {
+    let mut stream = Stream::new();
+    for name in 0..100_u32 {
+        stream.add_group(&name.to_be_bytes(), Group::new(StreamId::MIN, None));
+    }
+    stream.begin_capture();
+    stream.group_mut(&7_u32.to_be_bytes());
+    assert_eq!(stream.end_capture().len(), 2, "the state of the stream, and that of one group");
 }
 
 /// A capture's memory is accounted for and fully freed.

@@ -1,14 +1,16 @@
 //! Capturing a stream: its blocks by their ids, then group after group with its pending entries by id.
 //!
 //! A block belongs to the capture if its master ID is at most the last one at the start. A block
-//! changed or removed ahead of the scan is first copied or moved to `early`. Each group saves the
-//! pre-images of its own pending entries. A removed group moves to `gone`, so that a new group with
-//! the same name is not mistaken for it. Counters, names and times are copied at the start.
+//! changed or removed ahead of the scan is first copied or moved to `early`.
 //!
-//! Costs: starting is O(consumers of all groups). A change is O(log n), and the first change to a
-//! block copies it.
+//! The groups are scanned by name. A group's own capture begins when the scan reaches it, or before an earlier
+//! change: it copies the counters and consumers, and then saves the pre-images of its pending entries.
+//!
+//! Costs: starting is O(1), because a stream may have a million groups. A change is O(log n). The first change
+//! to a block copies it, and the first change to a group copies its consumers.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use ochre_base::memory::Uncounted;
 
@@ -28,12 +30,7 @@ pub(super) struct ById {
     last: StreamId,
     early: BTreeMap<StreamId, Block>,
     early_size: Uncounted,
-    /// Names of the groups still to emit, in reverse order.
-    groups: Vec<Box<[u8]>>,
-    /// The next group's header was emitted; its pending entries remain.
-    is_in_group: bool,
-    /// Captured groups that were removed meanwhile.
-    gone: BTreeMap<Box<[u8]>, Group>,
+    pub(super) groups: ByName,
 }
 
 impl ById {
@@ -69,13 +66,6 @@ impl ById {
         self.last = self.last.min(before(master));
     }
 
-    /// Takes over a group that was removed.
-    pub(super) fn take_group(&mut self, name: Box<[u8]>, group: Group) {
-        if group.is_captured() {
-            self.gone.insert(name, group);
-        }
-    }
-
     /// The next blocks to emit, either saved pre-images or unchanged live blocks.
     fn blocks(&mut self, live: &BTreeMap<StreamId, Block>) -> Vec<Block> {
         let mut given = Vec::new();
@@ -103,6 +93,88 @@ impl ById {
     }
 }
 
+/// The scan of a stream's groups.
+#[derive(Debug, Default)]
+pub(super) struct ByName {
+    /// The last name that the scan has reached.
+    reached: Option<Box<[u8]>>,
+    /// That group's header was emitted; its pending entries remain.
+    is_in_group: bool,
+    /// Number of captured groups that the scan has not reached.
+    ahead: usize,
+    /// The names whose live group, if any, is newer than the capture. Each has the group that was removed, or
+    /// `None` if the name was free.
+    replaced: BTreeMap<Box<[u8]>, Option<Group>>,
+}
+
+impl ByName {
+    /// Whether the name is ahead of the scan, and still means what it did at the start.
+    fn is_to_keep(&self, name: &[u8]) -> bool {
+        let is_ahead =
+            self.ahead > 0 && self.reached.as_deref().is_none_or(|reached| name > reached);
+        is_ahead && !self.replaced.contains_key(name)
+    }
+
+    /// Begins a group's capture before the group changes.
+    #[cold]
+    pub(super) fn keep(&self, name: &[u8], group: &mut Group) {
+        if self.is_to_keep(name) {
+            group.begin_capture();
+        }
+    }
+
+    /// Excludes a new group from the capture.
+    pub(super) fn exclude(&mut self, name: &[u8]) {
+        if self.is_to_keep(name) {
+            self.replaced.insert(name.into(), None);
+        }
+    }
+
+    /// Takes over a group that was removed.
+    pub(super) fn take(&mut self, name: Box<[u8]>, group: Group) {
+        if group.is_captured() || self.is_to_keep(&name) {
+            self.replaced.insert(name, Some(group));
+        } else if self.replaced.get(&name).is_some_and(Option::is_none) {
+            self.replaced.remove(&name);
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.ahead == 0 && !self.is_in_group
+    }
+
+    /// Emits the header of the next group with its first pending entries, or further entries of the last one.
+    fn step(&mut self, live: &mut BTreeMap<Box<[u8]>, Group>, step: &mut Step) {
+        if !self.is_in_group {
+            let after = self.reached.as_deref().map_or(Unbounded, Excluded);
+            let next_live = live.range::<[u8], _>((after, Unbounded)).next().map(|(name, _)| name);
+            self.reached = next_live.into_iter().chain(self.replaced.keys().next()).min().cloned();
+        }
+        let name = self.reached.as_deref().expect("a captured group is live or was taken over");
+
+        let group = match self.replaced.get_mut(name) {
+            Some(removed) => removed.as_mut(),
+            None => live.get_mut(name),
+        };
+        if let Some(group) = group {
+            if !self.is_in_group {
+                self.ahead -= 1;
+                let head = group.begin_capture().head.take();
+                let named = head.map(|head| Box::new(GroupHead { name: name.into(), ..head }));
+                step.parts.extend(named.map(Part::Group));
+            }
+            step.parts.push(Part::Pending(group.captured_pending()));
+            self.is_in_group = group.is_captured();
+        }
+
+        if !self.is_in_group
+            && let Some(removed) = self.replaced.remove(name)
+        {
+            step.parts.push(Part::Remains(Remains(Box::new(removed))));
+        }
+    }
+}
+
 /// The capture of a group's pending entries.
 #[derive(Debug, Default)]
 pub(super) struct PendingById {
@@ -110,7 +182,8 @@ pub(super) struct PendingById {
     next: Option<StreamId>,
     /// Pre-images of entries changed ahead of the scan; `None` if the entry was absent.
     early: BTreeMap<StreamId, Option<Pending>>,
-    head: Option<Box<GroupHead>>,
+    /// The header at the start, until it is emitted. It gets its name only then, because names can be long.
+    head: Option<GroupHead>,
 }
 
 impl PendingById {
@@ -151,14 +224,13 @@ impl Group {
         }
     }
 
-    fn begin_capture(&mut self, name: &[u8]) {
-        let head = self.head(name);
-        let capture = PendingById {
-            next: Some(StreamId::MIN),
-            early: BTreeMap::new(),
-            head: Some(Box::new(head)),
-        };
-        self.capture = Capture(Some(Box::new(capture)));
+    /// Begins the group's capture, unless it has begun.
+    fn begin_capture(&mut self) -> &mut PendingById {
+        let head = (!self.is_captured()).then(|| self.head(b""));
+        let next = Some(StreamId::MIN);
+        self.capture
+            .0
+            .get_or_insert_with(|| Box::new(PendingById { next, early: BTreeMap::new(), head }))
     }
 
     fn is_captured(&self) -> bool {
@@ -196,17 +268,12 @@ impl Stream {
     /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         let last = self.blocks.last_key_value().map(|(master, _)| *master);
-        for (name, group) in &mut self.groups {
-            group.begin_capture(name);
-        }
         let capture = ById {
             next: last.map(|_| StreamId::MIN),
             last: last.unwrap_or(StreamId::MIN),
             early_size: Uncounted::default(),
             early: BTreeMap::new(),
-            groups: self.groups.keys().rev().cloned().collect(),
-            is_in_group: false,
-            gone: BTreeMap::new(),
+            groups: ByName { ahead: self.groups.len(), ..ByName::default() },
         };
         self.capture = Capture(Some(Box::new(capture)));
         Head::Stream(self.head())
@@ -235,27 +302,11 @@ impl Stream {
         let mut step = Step::default();
         if capture.next.is_some() {
             step.parts.push(Part::Blocks(capture.blocks(&self.blocks)));
-        } else if let Some(name) = capture.groups.last() {
-            let gone = capture.gone.get_mut(name);
-            let group = gone.or_else(|| self.groups.get_mut(name));
-            let mut is_over = true;
-            if let Some(group) = group {
-                if !capture.is_in_group {
-                    let head = group.capture.0.as_mut().and_then(|capture| capture.head.take());
-                    step.parts.extend(head.map(Part::Group));
-                }
-                step.parts.push(Part::Pending(group.captured_pending()));
-                is_over = !group.is_captured();
-            }
-
-            capture.is_in_group = !is_over;
-            if is_over && let Some(name) = capture.groups.pop() {
-                let gone = capture.gone.remove(&name);
-                step.parts.extend(gone.map(|gone| Part::Remains(Remains(Box::new(gone)))));
-            }
+        } else if !capture.groups.is_over() {
+            capture.groups.step(&mut self.groups, &mut step);
         }
 
-        step.is_last = capture.next.is_none() && capture.groups.is_empty();
+        step.is_last = capture.next.is_none() && capture.groups.is_over();
         if step.is_last {
             step.parts.extend(self.capture.end().map(Part::Remains));
         }

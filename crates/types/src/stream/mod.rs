@@ -208,6 +208,9 @@ impl Stream {
         if self.groups.contains_key(name) {
             return false;
         }
+        if let Some(capture) = &mut self.capture.0 {
+            capture.groups.exclude(name);
+        }
         self.groups.insert(name.into(), group);
         true
     }
@@ -216,7 +219,7 @@ impl Stream {
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some((name, group)) = self.groups.remove_entry(name) else { return false };
         if let Some(capture) = &mut self.capture.0 {
-            capture.take_group(name, group);
+            capture.groups.take(name, group);
         }
         true
     }
@@ -228,7 +231,11 @@ impl Stream {
 
     /// Mutably borrows the consumer group called `name`.
     pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
-        self.groups.get_mut(name)
+        let group = self.groups.get_mut(name)?;
+        if let Some(capture) = &self.capture.0 {
+            capture.groups.keep(name, group);
+        }
+        Some(group)
     }
 
     /// Groups in the order of their names.
@@ -296,8 +303,21 @@ impl Stream {
     /// Sets the number of entries ever added, and caps each group's entries-read counter at it.
     pub fn set_entries_added(&mut self, added: u64) {
         self.entries_added = added;
-        for group in self.groups.values_mut() {
-            group.entries_read = group.entries_read.map(|read| read.min(added as i64));
+        let is_above = |group: &Group| group.entries_read > Some(added as i64);
+        self.change_groups(is_above, |_, group| group.entries_read = Some(added as i64));
+    }
+
+    /// Changes each group that passes a test. A running capture saves only those.
+    fn change_groups(
+        &mut self,
+        test: impl Fn(&Group) -> bool,
+        mut change: impl FnMut(&[u8], &mut Group),
+    ) {
+        for (name, group) in self.groups.iter_mut().filter(|(_, group)| test(group)) {
+            if let Some(capture) = &self.capture.0 {
+                capture.groups.keep(name, group);
+            }
+            change(name, group);
         }
     }
 

@@ -123,11 +123,13 @@ impl Stream {
 
     /// Removes an entry from the PELs of all groups.
     fn forget(&mut self, id: StreamId, released: &mut Released) {
-        for (name, group) in &mut self.groups {
-            if group.acknowledge(id) {
-                released.entry(name[..].into()).or_default().push(id);
-            }
-        }
+        self.change_groups(
+            |group| group.pending(id).is_some(),
+            |name, group| {
+                group.acknowledge(id);
+                released.entry(name.into()).or_default().push(id);
+            },
+        );
     }
 
     /// Removes old entries. O(blocks removed), plus a scan of one block; O(entries examined) unless
