@@ -9,7 +9,7 @@
 //! keep as its value. Further large arguments are read directly into the query buffer.
 //!
 //! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, the capacity is at most
-//! `GROWTH_FACTOR` times the data received, so announcing 512 MB and sending one byte costs 8 MB.
+//! `GROWTH_FACTOR` times the data received, so announcing 512 MB and sending one byte costs 2 MB.
 //! The caller can ask what a read will allocate ([`Input::growth`]), and wait for that memory.
 
 use std::io;
@@ -35,7 +35,7 @@ const TAIL: usize = 1024;
 /// these are copied once.
 const ANNOUNCED: usize = 8 << 20;
 /// A large factor, because each step copies the argument and needs both buffers for that time.
-const GROWTH_FACTOR: usize = 8;
+const GROWTH_FACTOR: usize = 16;
 
 /// A connection's query buffer: the bytes not yet consumed.
 #[derive(Debug, Default)]
@@ -254,8 +254,16 @@ fn grow(bytes: &mut Vec<u8>, wanted: usize) {
 /// present one is enough for the next read.
 fn next_capacity(bytes: &Vec<u8>, wanted: usize) -> Option<usize> {
     let enough = wanted.min(bytes.len() + STEP);
-    let capacity = wanted.min((GROWTH_FACTOR * bytes.len()).max(ANNOUNCED));
-    (bytes.capacity() < enough).then_some(capacity)
+    if bytes.capacity() >= enough {
+        return None;
+    }
+
+    // The steps count down from the full size, so that the last old buffer is always small beside it.
+    let mut capacity = wanted;
+    while capacity > ANNOUNCED && capacity / GROWTH_FACTOR >= enough {
+        capacity /= GROWTH_FACTOR;
+    }
+    Some(capacity)
 }
 
 #[cfg(test)]
@@ -278,7 +286,7 @@ mod tests {
         let mut parser = Parser::new();
         parser.next(&mut input.pending, &Default::default(), &mut Default::default());
         input.separate_large_argument(&mut parser);
-        assert_eq!(input.growth(), ANNOUNCED);
+        assert!((1..=ANNOUNCED).contains(&input.growth()));
         input.prepare_large_argument();
         assert!((1..=ANNOUNCED).contains(&input.spare_capacity()), "{}", input.spare_capacity());
         let (mut client, mut socket) = connected();
@@ -289,7 +297,7 @@ mod tests {
             client.write_all(&block).unwrap();
             sent += block.len();
             while input.read(&mut socket, &mut scratch).unwrap() != Got::Nothing {}
-            let most = (GROWTH_FACTOR * input.len()).max(ANNOUNCED) + STEP;
+            let most = (GROWTH_FACTOR * (input.len() + STEP)).max(ANNOUNCED);
             assert!(
                 input.len() + input.spare_capacity() <= most,
                 "{} of {sent}",
@@ -297,6 +305,18 @@ mod tests {
             );
         }
         assert_eq!(input.len(), sent + "*2\r\n$3\r\nGET\r\n$0\r\n".len());
+    }
+
+    #[test]
+    fn an_argument_never_needs_much_more_than_its_size() {
+        for wanted in [1 << 20, ANNOUNCED + 1, 27 << 20, 200 << 20] {
+            let mut bytes = Vec::new();
+            while bytes.len() < wanted {
+                let capacity = next_capacity(&bytes, wanted).unwrap();
+                assert!(bytes.len() + capacity <= wanted + wanted / GROWTH_FACTOR);
+                bytes = vec![0; capacity];
+            }
+        }
     }
 
     #[test]
