@@ -67,7 +67,15 @@ pub(super) struct Tally {
     pub(super) has_stalled: bool,
 }
 
+/// The kind of Ochre's error for a command that the process has no memory left for.
+pub(super) const NO_MEMORY: &str = "ERR not enough memory";
+
 impl Tally {
+    /// The commands that were refused for a lack of memory.
+    pub(super) fn refused(&self) -> u64 {
+        ["OOM", NO_MEMORY].into_iter().filter_map(|kind| self.errors.get(kind)).sum()
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.replies += other.replies;
         self.closed += other.closed;

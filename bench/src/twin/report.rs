@@ -81,11 +81,13 @@ fn summary(outcome: &Outcome) -> String {
 pub(super) fn write(options: &Options, redis: &Program, comparisons: &[Comparison]) -> Result<()> {
     let failed = Vec::from_iter(comparisons.iter().filter(|it| !it.failures().is_empty()));
     let mut page = String::from("# Under pressure, beside Redis\n\n");
+    let excused = comparisons.iter().filter(|it| it.is_excused()).count();
     writeln!(
         page,
         "Ochre {} beside Redis {}, each in a control group: `ochre-bench twin --from {} --count {}`.\n\
          Machine: {}.\n\n\
-         Redis was killed in {} seeds, which do not count. Of the other {}, Ochre failed {}.\n\n\
+         Redis was killed in {} seeds, which do not count. Of the other {}, Ochre failed {}.\n\
+         Another {excused} would have failed if Redis had not refused more of their commands for a lack of memory.\n\n\
          ![chart](twin.svg)\n",
         crate::report::ochre_version(options)?,
         redis.version().unwrap_or_else(|| "?".into()),

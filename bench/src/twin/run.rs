@@ -154,9 +154,9 @@ impl Run<'_> {
         // A restart closes all connections, so each half of the requests has its own clients.
         if job.event == Some(Event::Restart) {
             let half = Load { requests: job.requests / 2, spread: load.spread / 2, ..load };
-            outcome.tally.add(half.run(None)?);
+            outcome.add_work(half.run(None)?);
             self.event(outcome)?;
-            outcome.tally.add(Load { first: half.requests, ..half }.run(None)?);
+            outcome.add_work(Load { first: half.requests, ..half }.run(None)?);
             return Ok(());
         }
 
@@ -167,7 +167,7 @@ impl Run<'_> {
             let _ = signal.recv();
             self.event(outcome).and(joined(clients))
         })?;
-        outcome.tally.add(tally);
+        outcome.add_work(tally);
         Ok(())
     }
 

@@ -2,13 +2,16 @@
 //!
 //! A failure rests on counts, never on a comparison of times. Memory, lag and CPU time have aims,
 //! which are reported and fail nothing.
+//!
+//! Redis counts its buffers towards `maxmemory`, so it often refuses writes that Ochre takes. It then has
+//! an easier job, and two comparisons allow for that: see [`Comparison::failures`].
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use super::MB;
-use super::clients::Tally;
+use super::clients::{NO_MEMORY, Tally};
 use super::job::Job;
 
 /// The measurements of one run.
@@ -20,6 +23,8 @@ pub(super) struct Outcome {
     pub(super) has_crashed: bool,
     /// The counts of all clients. Its replies are only those to the job's own requests.
     pub(super) tally: Tally,
+    /// The job's own commands that were refused for a lack of memory.
+    pub(super) refused: u64,
     /// The steps that have failed, or that the run has waited for in vain.
     pub(super) unfinished: BTreeSet<&'static str>,
     pub(super) full_syncs: u64,
@@ -39,11 +44,18 @@ impl Outcome {
         !self.killed.is_empty() || self.has_crashed
     }
 
+    /// Adds the counts of the job's own clients.
+    pub(super) fn add_work(&mut self, tally: Tally) {
+        self.refused += tally.refused();
+        self.tally.add(tally);
+    }
+
     /// Adds what has gone wrong in another run of the same job. The measurements stay.
     pub(super) fn allow(&mut self, other: Self) {
         self.killed.extend(other.killed);
         self.has_crashed |= other.has_crashed;
         self.unfinished.extend(other.unfinished);
+        self.refused = self.refused.max(other.refused);
         self.full_syncs = self.full_syncs.max(other.full_syncs);
         self.tally.closed = self.tally.closed.max(other.tally.closed);
         self.tally.has_stalled |= other.tally.has_stalled;
@@ -98,14 +110,16 @@ impl Comparison {
 
         let mut failures = Vec::new();
         for (kind, &count) in &ochre.tally.errors {
-            if !redis.tally.errors.contains_key(kind) {
+            // The server names the limit that it has met, but to a client both are the same refusal.
+            let is_as_rare = kind == NO_MEMORY && (1..=redis.refused).contains(&ochre.refused);
+            if !redis.tally.errors.contains_key(kind) && !is_as_rare {
                 failures.push(Failure::Errors { kind: kind.clone(), count });
             }
         }
         if ochre.tally.closed > 0 && redis.tally.closed == 0 {
             failures.push(Failure::Closed { count: ochre.tally.closed });
         }
-        if ochre.full_syncs > redis.full_syncs {
+        if ochre.full_syncs > redis.full_syncs && !self.has_longer_stream() {
             failures.push(Failure::FullSyncs { ochre: ochre.full_syncs, redis: redis.full_syncs });
         }
         if ochre.tally.has_stalled && !redis.tally.has_stalled {
@@ -114,6 +128,19 @@ impl Comparison {
         let steps = ochre.unfinished.difference(&redis.unfinished);
         failures.extend(steps.map(|step| Failure::Unfinished { step }));
         failures
+    }
+
+    /// Whether Ochre has taken a quarter of the commands more than Redis. No replica can keep up with
+    /// every load, so their synchronizations cannot be compared then.
+    fn has_longer_stream(&self) -> bool {
+        self.redis.refused > self.ochre.refused + self.ochre.tally.replies / 4
+    }
+
+    /// Whether the job passes only because Redis has refused commands for a lack of memory.
+    pub(super) fn is_excused(&self) -> bool {
+        let redis = Outcome { refused: 0, ..self.redis.clone() };
+        let strict = Self { job: self.job.clone(), ochre: self.ochre.clone(), redis };
+        self.failures().is_empty() && !strict.failures().is_empty()
     }
 
     pub(super) fn failures_as_text(&self) -> String {
@@ -174,6 +201,23 @@ mod tests {
                 Failure::FullSyncs { ochre: 2, redis: 1 },
             ]
         );
+    }
+
+    #[test]
+    fn a_job_that_redis_has_partly_refused_excuses_only_so_much() {
+        let ochre = |refused| {
+            let mut outcome = Outcome { refused, ..troubled(NO_MEMORY, 0, 2) };
+            outcome.tally.replies = 100;
+            outcome
+        };
+        let redis = |refused| Outcome { refused, ..troubled("OOM", 0, 1) };
+
+        assert_eq!(compared(ochre(3), redis(2)).failures().len(), 2);
+        assert_eq!(
+            compared(ochre(3), redis(28)).failures(),
+            [Failure::FullSyncs { ochre: 2, redis: 1 }]
+        );
+        assert!(compared(ochre(3), redis(29)).is_excused());
     }
 
     #[test]
