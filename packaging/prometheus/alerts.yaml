@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has a synchronous group that crashes would stop for good'
           description: *next
+      - alert: OchrePrimaryPort
+        expr: ochre_finding_level{rule="primary-port"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} reaches no primary for the clients of its primary-port'
+          description: *next
       - alert: OchreReplication
         expr: ochre_finding_level{rule="replication"} > 0
         for: 0m

@@ -97,6 +97,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             suite("redis-external", "the tests of Redis 7.0 on one running server"),
             suite("redis-loops", "the same with four event loops"),
+            suite("redis-relay", "the same through the primary-port of a replica"),
             suite("redis-drop-in", "the tests that start their own servers"),
             suite("redis-sentinel", "the tests of Sentinel"),
             suite("redis-cluster", "the tests of the cluster"),
@@ -108,6 +109,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             suite("valkey-external", "the tests of Valkey 9.1 on one running server"),
             suite("valkey-loops", "the same with four event loops"),
+            suite("valkey-relay", "the same through the primary-port of a replica"),
             suite("valkey-drop-in", "the tests that start their own servers"),
             suite("valkey-sentinel", "the tests of Sentinel"),
             suite("valkey-cluster", "the tests of the cluster"),

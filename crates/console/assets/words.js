@@ -485,6 +485,8 @@ export const zh = {
   'The primary has no majority, and refuses commands on data': '在线节点未过半，主节点已拒绝读写',
   '{0} Only ochre-cli --restart-group helps if most members are lost for good.':
     '{0} 如果过半节点已无法恢复，只能使用 ochre-cli --restart-group。',
+  'The clients of primary-port have reached no primary for {0}': 'primary-port 的客户端已有 {0} 连不上主节点',
+  'The reason: {0}': '原因：{0}',
   '{0} crashes at once would stop the group for good': '{0} 个成员同时崩溃会使同步组永久停止',
   'Set appendonly yes and appendfsync always on all members.': '请在所有成员上设置 appendonly yes 和 appendfsync always。',
   'The group misses a member': '同步组缺少成员',

@@ -38,6 +38,7 @@ use crate::state::migrations::Migrations;
 use crate::state::pause::{Pause, PauseCause, Pauses};
 use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
+use crate::state::primary_port::PrimaryPort;
 use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
 use crate::state::sentinel::Sentinel;
@@ -194,6 +195,8 @@ pub struct Engine {
     pub group: Group,
     /// The link to the primary, if this server is a replica.
     pub primary_link: PrimaryLink,
+    /// The state of `primary-port`: the primary that this replica relays to, or the replicas that relay here.
+    pub primary_port: PrimaryPort,
     /// The progress of FAILOVER.
     pub failover: Failover,
     /// The progress of a shutdown requested by SHUTDOWN or a signal.
@@ -239,12 +242,13 @@ impl Engine {
         log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
         let shards = Shards::for_loops(loops.min(loops_for_memory(runtime.maxmemory)));
         runtime.configure(&shards);
+        let run_id = host.facts().run_id;
         // The other loops may never become active.
         let rows = |index| if index == 0 { registry.rows().len() } else { 0 };
 
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
-            group: Group::new(&runtime.settings, loops, shards.count(), &host.facts().run_id),
+            group: Group::new(&runtime.settings, loops, shards.count(), &run_id),
             memory_facts: Mutex::default(),
             command_list: Mutex::default(),
             percentiles: Mutex::default(),
@@ -282,8 +286,9 @@ impl Engine {
             saves: SnapshotStatus::default(),
             loading: Loading::default(),
             replicas: Replicas::default(),
-            history: History::new(host.facts().run_id),
+            history: History::new(run_id.clone()),
             primary_link: PrimaryLink::default(),
+            primary_port: PrimaryPort::new(run_id.clone()),
             failover: Failover::default(),
             shutdown: Shutdown::default(),
             hotkeys: HotKeys::new(loops),

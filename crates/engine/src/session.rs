@@ -22,9 +22,10 @@ use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::state::clients::ClientInfo;
+use crate::state::clients::{ClientInfo, FLAG_PRIMARY_PORT};
 use crate::state::group::leader_term::HeldOutput;
 use crate::state::mailbox::Push;
+use crate::state::primary_port::{Introduction, RelayingNode};
 use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
@@ -336,6 +337,10 @@ pub struct Session {
     pub replconf_options: ReplconfOptions,
     /// Set if the client is a replica.
     pub replica: Option<Box<ReplicaState>>,
+    /// Set by RELAY. The session then ends, and the event loop gives the socket a new one for this client.
+    pub introduction: Option<Box<Introduction>>,
+    /// The replica through which the client is connected, if any.
+    pub relayed_by: Option<Arc<RelayingNode>>,
     /// The replication offset after the client's last write.
     pub written_to: u64,
     /// The primary has asked for an acknowledgement on this session.
@@ -387,6 +392,8 @@ impl Session {
             tracking: None,
             replconf_options: ReplconfOptions::default(),
             replica: None,
+            introduction: None,
+            relayed_by: None,
             written_to: 0,
             ack_wanted: false,
             watches_measured: 0,
@@ -431,6 +438,12 @@ impl Session {
     /// The address by which other threads reach the client.
     pub fn recipient(&self) -> Recipient {
         self.info.recipient.clone()
+    }
+
+    /// Whether the client has connected to a `primary-port`, of this node or of another.
+    #[inline]
+    pub fn uses_primary_port(&self) -> bool {
+        self.info.has_flag(FLAG_PRIMARY_PORT)
     }
 
     /// Whether the client's next command must wait.

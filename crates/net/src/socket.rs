@@ -120,6 +120,33 @@ impl Socket {
         }
     }
 
+    /// Advances an outgoing connection and its TLS handshake, if any. Returns true once it is open.
+    pub fn finish_connect(&mut self) -> io::Result<bool> {
+        if let Some(error) = self.raw().take_error()? {
+            return Err(error);
+        }
+        match self.raw().peer_addr() {
+            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
+            other => other.and_then(|_| self.finish_handshake()),
+        }
+    }
+
+    /// Advances the TLS handshake, if any, until it needs a new event. Returns true when it is complete.
+    pub fn finish_handshake(&mut self) -> io::Result<bool> {
+        while !self.handshake()? {
+            // Bytes that TLS has buffered trigger no further event.
+            if !self.may_hold_more(0, 1) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a TLS handshake has yet to end.
+    pub fn is_handshaking(&self) -> bool {
+        matches!(self, Self::Tls(stream) if stream.is_handshaking())
+    }
+
     /// The DER-encoded certificate that the client presented, if any.
     pub fn certificate(&self) -> Option<&[u8]> {
         match self {

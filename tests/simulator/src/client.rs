@@ -1,6 +1,7 @@
 //! A blocking connection to a simulated node. No partition is ever between a client and a node.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -21,7 +22,12 @@ pub(crate) struct Client {
 impl Client {
     /// Connects to a node. `timeout` limits the connection attempt and each later wait.
     pub(crate) fn connect(node: NodeId, timeout: Duration) -> io::Result<Self> {
-        let socket = Socket::connect(address(node), None, timeout)?;
+        Self::connect_to(address(node), timeout)
+    }
+
+    /// Like [`Client::connect`], for any port.
+    pub(crate) fn connect_to(address: SocketAddr, timeout: Duration) -> io::Result<Self> {
+        let socket = Socket::connect(address, None, timeout)?;
         socket.set_write_timeout(Some(timeout))?;
         Ok(Self { connection: ochre_net::client::Client::new(Stream::Tcp(socket)), timeout })
     }

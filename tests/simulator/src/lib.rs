@@ -22,6 +22,7 @@ mod kubernetes;
 mod operator;
 pub mod plan;
 pub mod planted;
+mod primary_port;
 pub mod report;
 pub mod run;
 mod search;

@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::kubernetes::Kubernetes;
 use crate::operator::Order;
 use crate::world::{NodeId, PORT, host, name};
-use crate::{millis, seconds};
+use crate::{millis, primary_port, seconds};
 
 /// The password of the default user.
 pub(crate) const PASSWORD: &str = "secret";
@@ -271,7 +271,11 @@ impl Plan {
         add(&format!("requirepass {PASSWORD}"));
         // These are the rights that Valkey documents for a replica.
         let for_queries = if crate::search::is_in(self) { " +cluster|part" } else { "" };
-        add(&format!("user replica on >copy +psync +replconf +ping{for_queries}"));
+        let for_relays = if primary_port::is_in(self) { " +relay" } else { "" };
+        add(&format!("user replica on >copy +psync +replconf +ping{for_queries}{for_relays}"));
+        if primary_port::is_in(self) {
+            add(&format!("primary-port {}", primary_port::PORT));
+        }
         // The source of an atomic slot migration logs in as this user too, and needs more.
         if self.orders.contains(&Order::MoveSlot) {
             add(&format!("masterauth {PASSWORD}"));

@@ -23,7 +23,9 @@ use crate::history::{LifeId, Line, Role};
 use crate::plan::{PASSWORD, Plan};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
-use crate::{checks, heavy_load, kubernetes, millis, operator, search, seconds, workload};
+use crate::{
+    checks, heavy_load, kubernetes, millis, operator, primary_port, search, seconds, workload,
+};
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
 const RECOVERY: Duration = seconds(90);
@@ -123,7 +125,10 @@ impl Run {
             heavy_clients.push(spawn(move || search::work(self, record, client, &mut dice)));
         }
         spawn(|| faults::supervise(self));
-        let clients = [(); CLIENTS].map(|()| self.spawn(dice, workload::work));
+        let mut clients = Vec::from([(); CLIENTS].map(|()| self.spawn(dice, workload::work)));
+        if primary_port::is_in(&self.plan) {
+            clients.extend([(); CLIENTS].map(|()| self.spawn(dice, primary_port::work)));
+        }
         thread::sleep(millis(500));
         spawn(|| checks::reports::watch(self));
         join([self.spawn(dice, faults::strike), self.spawn(dice, operator::give_orders)]);
@@ -148,6 +153,9 @@ impl Run {
         self.retry(seconds(1), || {
             recover()?;
             workload::write_everywhere(self, &[], dice)?;
+            if primary_port::is_in(&self.plan) {
+                primary_port::check(self)?;
+            }
             thread::sleep(millis(300).max(5 * self.plan.distance));
             checks::agreement::check_data(self)?;
             searched.map_or(Ok(()), |record| search::check(self, &record.lock()))

@@ -21,7 +21,7 @@ use crate::plan::PASSWORD;
 use crate::run::Run;
 use crate::world::{NodeId, node_at};
 
-const TIMEOUT: Duration = millis(1500);
+pub(crate) const TIMEOUT: Duration = millis(1500);
 
 /// The ways to append. `@` stands for the journal's name, and `$` for the entry.
 const APPENDS: &[&str] = &[
@@ -60,14 +60,31 @@ pub(crate) fn work(run: &'static Run, dice: &mut Dice) {
     while run.is_busy.load(Ordering::Relaxed) {
         thread::sleep(dice.time(millis(300)));
         let journal = dice.below(JOURNALS);
-        match dice.below(10) {
-            0..=4 => {
-                user.visit(journal, dice, |visit, dice| visit.append(dice.pick(APPENDS), dice))
-            }
-            5..=6 => user.visit(journal, dice, |visit, _| visit.read()),
-            _ => user.visit(journal, dice, |visit, dice| visit.other_work(dice)),
-        };
+        let work = choose_work(dice);
+        user.visit(journal, dice, work);
     }
+}
+
+/// A piece of work on one connection.
+type Work = fn(&mut Visit<'_>, &mut Dice) -> io::Result<Refusal>;
+
+fn choose_work(dice: &mut Dice) -> Work {
+    match dice.below(10) {
+        0..=4 => |visit, dice| visit.append(dice.pick(APPENDS), dice),
+        5..=6 => |visit, _| visit.read(),
+        _ => |visit, dice| visit.other_work(dice),
+    }
+}
+
+/// Does one piece of work on a connection that `node` answers.
+pub(crate) fn do_anything(
+    run: &'static Run,
+    node: NodeId,
+    journal: usize,
+    connection: &mut Connection,
+    dice: &mut Dice,
+) -> io::Result<Refusal> {
+    choose_work(dice)(&mut Visit { run, node, journal, is_asking: false, connection }, dice)
 }
 
 /// Appends to each journal, by way of any server but the `avoided` ones. The new entry shows as a fork if
@@ -90,9 +107,10 @@ pub(crate) fn write_everywhere(
     Ok(())
 }
 
-struct Connection {
-    client: Client,
-    life: LifeId,
+/// A connection, with the process that answers it.
+pub(crate) struct Connection {
+    pub(crate) client: Client,
+    pub(crate) life: LifeId,
 }
 
 struct User {
@@ -128,12 +146,7 @@ impl User {
     }
 
     /// Does work on a journal's server, and follows one redirection. Returns whether it was done.
-    fn visit(
-        &mut self,
-        journal: usize,
-        dice: &mut Dice,
-        work: fn(&mut Visit<'_>, &mut Dice) -> io::Result<Refusal>,
-    ) -> bool {
+    fn visit(&mut self, journal: usize, dice: &mut Dice, work: Work) -> bool {
         let run = self.run;
         let mut node = self.servers[journal];
         let mut is_asking = false;

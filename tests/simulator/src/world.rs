@@ -17,7 +17,7 @@ use ochre_disk::testing::{Image, Operation, TestDisk};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::db::{Key, TextBuffer};
 use ochre_keyspace::shard::Shard;
-use ochre_os::simulation::{Exit, ProcessId, Settings, Simulation, uncharged};
+use ochre_os::simulation::{Exit, FIRST_PID, ProcessId, Settings, Simulation, uncharged};
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 use ochre_os::thread;
 
@@ -96,6 +96,11 @@ struct Node {
 /// Simulated process 0 is the simulator itself.
 fn process_of(life: LifeId) -> ProcessId {
     life + 1
+}
+
+/// The life of the process with this ID, as INFO shows it.
+pub(crate) fn life_of(pid: u32) -> LifeId {
+    (pid - FIRST_PID) as ProcessId - 1
 }
 
 /// All machines of a simulation.

@@ -1,6 +1,6 @@
 //! The stages that run a peer's own test suite against Ochre: Redis 7.0.15's and Valkey 9.1's.
 //!
-//! Each suite has six parts, and each part is a step. A part's lists are in the suite's directory
+//! Each suite has seven parts, and each part is a step. A part's lists are in the suite's directory
 //! of `tests/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
@@ -12,7 +12,8 @@
 //!
 //! Servers have one event loop, because the suites expect the commands of two clients to take effect
 //! in the order in which they were sent. The part `loops` runs the units of `external` with four.
-//! `skip-loops.txt` lists the tests that need one loop.
+//! `skip-loops.txt` lists the tests that need one loop. The part `relay` runs them through the
+//! `primary-port` of a replica, without the tests in `skip-relay.txt`.
 //!
 //! Each unit's output stays in `target/upstream/logs`.
 //! `OCHRE_SERVER` names a binary to test instead of the development build.
@@ -41,6 +42,8 @@ enum Mode {
     /// One server with so many event loops runs already. The suite leaves out the tests that need
     /// their own.
     External(u8),
+    /// As `External`, but the suite connects to the `primary-port` of that server's replica.
+    Relayed,
     /// The suite starts, stops and kills Ochre as if it were its own server.
     DropIn,
     /// As `DropIn`, and the client and the benchmark are ours, too.
@@ -62,12 +65,14 @@ pub(crate) struct Part {
 pub(crate) const PARTS: &[Part] = &[
     Part { name: "redis-external", suite: &REDIS, mode: Mode::External(1) },
     Part { name: "redis-loops", suite: &REDIS, mode: Mode::External(4) },
+    Part { name: "redis-relay", suite: &REDIS, mode: Mode::Relayed },
     Part { name: "redis-drop-in", suite: &REDIS, mode: Mode::DropIn },
     Part { name: "redis-sentinel", suite: &REDIS, mode: Mode::Instances("sentinel") },
     Part { name: "redis-cluster", suite: &REDIS, mode: Mode::Instances("cluster") },
     Part { name: "redis-tools", suite: &REDIS, mode: Mode::Tools },
     Part { name: "valkey-external", suite: &VALKEY, mode: Mode::External(1) },
     Part { name: "valkey-loops", suite: &VALKEY, mode: Mode::External(4) },
+    Part { name: "valkey-relay", suite: &VALKEY, mode: Mode::Relayed },
     Part { name: "valkey-drop-in", suite: &VALKEY, mode: Mode::DropIn },
     Part { name: "valkey-sentinel", suite: &VALKEY, mode: Mode::Instances("sentinel") },
     Part { name: "valkey-cluster", suite: &VALKEY, mode: Mode::DropIn },
@@ -93,7 +98,7 @@ impl Part {
     /// The part's name in the lists, such as `drop-in`.
     fn kind(&self) -> &'static str {
         match self.mode {
-            Mode::External(_) => "external",
+            Mode::External(_) | Mode::Relayed => "external",
             _ => self.name.split_once('-').map_or(self.name, |(_, kind)| kind),
         }
     }
@@ -105,6 +110,9 @@ impl Part {
             Mode::External(1) | Mode::Tools => self.suite.list("skip.txt"),
             Mode::External(_) => {
                 Ok([self.suite.list("skip.txt")?, self.suite.list("skip-loops.txt")?].concat())
+            }
+            Mode::Relayed => {
+                Ok([self.suite.list("skip.txt")?, self.suite.list("skip-relay.txt")?].concat())
             }
             Mode::DropIn => Ok([self.suite.list("skip.txt")?, own()?].concat()),
             Mode::Instances(_) => own(),

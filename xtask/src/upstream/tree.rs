@@ -67,7 +67,7 @@ impl<'p> Tree<'p> {
         }
         let skipped = part.skipped()?;
         match part.mode {
-            Mode::External(_) | Mode::DropIn | Mode::Tools => {
+            Mode::External(_) | Mode::Relayed | Mode::DropIn | Mode::Tools => {
                 fs::write(tree.dir.join("skip.txt"), skipped.join("\n") + "\n")?;
             }
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
@@ -123,12 +123,27 @@ impl<'p> Tree<'p> {
             // The suite itself listens on one of the 32 ports below its base port.
             tcl.args(["--baseport", &(self.port + 40).to_string(), "--portcount", "640"]);
         }
-        let mut server = None;
+        let mut servers = Vec::new();
+        let [port, replica_port, primary_port] = [1, 2, 3].map(|offset| self.port + offset);
         match self.part.mode {
             Mode::External(loops) => {
-                let port = self.port + 1;
-                server = Some(self.start_server(port, loops, unit)?);
+                // Each loop has its own interpreter, which no script may notice.
+                let is_of_scripts =
+                    loops > 1 && matches!(unit, "unit/scripting" | "unit/functions");
+                let shuffle = if is_of_scripts { "yes" } else { "no" };
+                let options = format!("--io-threads {loops} --io-threads-shuffle {shuffle}");
+                servers.push(self.start_server(port, &options)?);
                 tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
+            }
+            Mode::Relayed => {
+                // A relayed client is not local, so protected mode would refuse it.
+                let options = "--io-threads 1 --bind 127.0.0.1 --protected-mode no --repl-diskless-sync-delay 0";
+                servers.push(self.start_server(port, options)?);
+                let options = format!(
+                    "--io-threads 1 --replicaof 127.0.0.1 {port} --primary-port {primary_port}"
+                );
+                servers.push(self.start_server(replica_port, &options)?);
+                tcl.args(["--host", "127.0.0.1", "--port", &primary_port.to_string()]);
             }
             Mode::DropIn | Mode::Tools => {
                 tcl.args(["--config", "compat", compat, "--config", "io-threads", "1"]);
@@ -138,7 +153,7 @@ impl<'p> Tree<'p> {
         let mut suite = Group::spawn(&mut tcl)?;
         // A unit that runs out of time shows as unfinished in its output.
         wait_until(|| Ok(suite.0.try_wait()?.is_some()), UNIT_TIME_MAX)?;
-        drop((suite, server));
+        drop((suite, servers));
         // Printed payloads may not be UTF-8.
         let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
         Ok(match self.part.mode {
@@ -147,28 +162,18 @@ impl<'p> Tree<'p> {
         })
     }
 
-    fn start_server(&self, port: u16, loops: u8, unit: &str) -> Result<Group> {
-        let data = self.dir.join("data");
+    /// Starts a server for an external part. `options` are further words, separated by spaces.
+    fn start_server(&self, port: u16, options: &str) -> Result<Group> {
+        let data = self.dir.join(format!("data-{port}"));
         if data.exists() {
             fs::remove_dir_all(&data)?;
         }
         fs::create_dir(&data)?;
+
         let mut server = Command::new(self.program("server"));
         server.args(["--port", &port.to_string(), "--compat", self.part.suite.compat]);
-        server.args([
-            "--io-threads",
-            &loops.to_string(),
-            "--io-threads-always-active",
-            "yes",
-            "--save",
-            "",
-            "--enable-debug-command",
-            "yes",
-        ]);
-        // Each loop has its own interpreter, which no script may notice.
-        if loops > 1 && matches!(unit, "unit/scripting" | "unit/functions") {
-            server.args(["--io-threads-shuffle", "yes"]);
-        }
+        server.args(["--save", "", "--enable-debug-command", "yes"]);
+        server.args(["--io-threads-always-active", "yes"]).args(options.split(' '));
         server.args(["--enable-protected-configs", "yes", "--dir"]).arg(&data);
         let server = Group::spawn(server.stdout(File::create(data.join("log"))?))?;
         let listens = || Ok(TcpStream::connect(("127.0.0.1", port)).is_ok());

@@ -286,6 +286,8 @@ settings! {
     pub struct Settings from config {
         /// TCP port to listen on; 0 for none.
         pub port: u16 = "port",
+        /// TCP port on which clients reach the primary; 0 for none.
+        pub primary_port: u16 = "primary-port",
         /// Addresses to listen on, as written, `-` prefixes included.
         pub bind: Vec<String> = "bind",
         /// Path of the Unix socket to listen on.
@@ -559,6 +561,11 @@ settings! {
 const CLIENT_MEMORY_MIN: u64 = 128 << 10;
 
 impl Settings {
+    /// Whether this node has a port on which clients reach the primary, with or without TLS.
+    pub fn has_primary_port(&self) -> bool {
+        self.primary_port != 0 || self.tls.primary_port != 0
+    }
+
     /// Memory limit for all clients together (`maxmemory-clients`), in bytes; `None` for no limit.
     /// A percentage without `maxmemory` means no limit.
     pub fn client_memory_max(&self) -> Option<u64> {

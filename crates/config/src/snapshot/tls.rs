@@ -30,6 +30,8 @@ settings! {
         },
         /// Port for TLS connections; 0 for none.
         pub port: u16 = "tls-port",
+        /// Port on which TLS clients reach the primary; 0 for none.
+        pub primary_port: u16 = "tls-primary-port",
         /// Whether replication and sentinel links use TLS.
         pub replication: bool = "tls-replication",
         /// Whether the cluster bus and migration links use TLS.

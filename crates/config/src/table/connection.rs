@@ -10,6 +10,14 @@ pub(super) const ROWS: &[Directive] = &[
     row("port", number(0, 65535), "6379", "TCP port for clients; 0 disables it.")
         .actions(&["listen"]),
     row(
+        "primary-port",
+        number(0, 65535),
+        "0",
+        "TCP port on which clients reach the primary, also through a replica; 0 disables it. See \
+         docs/primary-port.md.",
+    )
+    .actions(&["check-primary-port", "open-files", "listen"]),
+    row(
         "bind",
         Kind::Bind,
         "* -::*",

@@ -118,7 +118,7 @@ pub(super) const ROWS: &[Directive] = &[
         "metrics-port",
         number(0, 65535),
         "0",
-        "HTTP port for `/metrics`, `/livez` and `/readyz`; 0 disables it. redis_exporter uses \
+        "HTTP port for `/metrics` and the probes, such as `/readyz`; 0 disables it. redis_exporter uses \
          9121.",
     )
     .actions(&["metrics"]),

@@ -20,6 +20,12 @@ pub(super) const ROWS: &[Directive] = &[
     ),
     row("tls-port", number(0, 65535), "0", "TLS port for clients; 0 disables it. See docs/tls.md.")
         .actions(&["tls", "listen"]),
+    row("tls-primary-port", number(0, 65535), "0", "Like `primary-port`, with TLS.").actions(&[
+        "check-primary-port",
+        "open-files",
+        "tls",
+        "listen",
+    ]),
     row("tls-cluster", Kind::Bool, "no", "Use TLS on the cluster bus and for migrations.")
         .actions(&["tls"]),
     row(
@@ -28,7 +34,7 @@ pub(super) const ROWS: &[Directive] = &[
         "no",
         "Use TLS for replication, and for a sentinel's outgoing connections.",
     )
-    .actions(&["tls"]),
+    .actions(&["check-primary-port", "tls"]),
     row(
         "tls-verify-host",
         Kind::Bool,

@@ -14,6 +14,7 @@ pub(crate) mod leave;
 pub mod membership;
 pub mod monitor;
 pub(crate) mod output_limit;
+pub mod primary_port;
 pub mod pubsub;
 pub mod replication;
 pub mod restart;

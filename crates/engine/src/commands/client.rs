@@ -19,7 +19,7 @@ use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
 use crate::session::ReplyMode;
 use crate::state::clients::{
-    ClientInfo, FLAG_CAPA_REDIRECT, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH,
+    ClientInfo, FLAG_CAPA_REDIRECT, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_PRIMARY_PORT,
 };
 use crate::state::mailbox::Message;
 use crate::state::pause::Pause;
@@ -348,8 +348,14 @@ fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         Filter::parse_kill(&args[2..], me, compat, &|name| is_user(cx, name))?
     };
     let now = cx.worker.now.steady_ms.second();
-    let victims: Vec<Arc<ClientInfo>> =
+    let mut victims: Vec<Arc<ClientInfo>> =
         cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
+    // A sentinel wants clients to look for the new primary. Those of `primary-port` are at the right
+    // server, or get their replies before the node closes them by itself.
+    if cx.engine.primary_port.is_used() && cx.session.info.is_sentinel() {
+        victims.retain(|info| !info.has_flag(FLAG_PRIMARY_PORT));
+    }
+
     let count = victims.len();
     leave::kill(cx, victims);
     match (old_form, count) {

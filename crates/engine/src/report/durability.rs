@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::MonoTime;
 use ochre_base::clock::SteadyTime;
 use ochre_config::Compat;
 use ochre_observe::report::{Part, Report, Table, Value};
@@ -9,8 +10,10 @@ use ochre_observe::{fields, parts};
 use ochre_replication::lineage::{Point, Segment};
 
 use super::Observed;
+use crate::actions::primary_port::{Route, route};
 use crate::actions::{group, history, restart};
 use crate::request::gate;
+use crate::state::clients::FLAG_RELAYED;
 use crate::state::primary_link::{Divergence, Freshness, LinkState, Primary};
 use crate::state::snapshots::Work;
 
@@ -145,6 +148,9 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
     if engine.group.is_on() {
         sync_group(server, out);
     }
+    if settings.has_primary_port() {
+        primary_port(server, out);
+    }
     if let Some(copy) = &*engine.history.set_aside.lock() {
         fields!(out, SET_ASIDE_FILE: copy.file, SET_ASIDE_TIME: copy.unix_s,);
     }
@@ -164,6 +170,33 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
         REPL_BACKLOG_FIRST_BYTE_OFFSET: if engine.log.is_kept() { start + 1 } else { 0 },
         REPL_BACKLOG_HISTLEN: end - start,
     );
+}
+
+/// Adds the fields of `primary-port`.
+fn primary_port(server: &Observed, out: &mut Report) {
+    let engine = server.engine;
+    let now_ms = server.now.steady_ms;
+    let route = route(engine, &server.runtime.settings, now_ms);
+
+    let clients = engine.clients.all();
+    fields!(out,
+        PRIMARY_PORT_STATE: match route {
+            Route::Here => "serving",
+            Route::Relay(_) => "relaying",
+            Route::Nowhere(_) => "waiting",
+        },
+        PRIMARY_PORT_RELAYED_CLIENTS: clients.iter().filter(|it| it.has_flag(FLAG_RELAYED)).count(),
+    );
+
+    if let Route::Nowhere(obstacle) = route {
+        let problem = engine.primary_port.link(engine.primary_link.version()).problem;
+        let waited_ms = now_ms - engine.primary_port.routed_at.load(Ordering::Relaxed);
+        let uptime_ms = server.now.mono_ms() - MonoTime::ZERO;
+        fields!(out,
+            PRIMARY_PORT_WAIT_SECONDS: waited_ms.min(uptime_ms) / 1000,
+            PRIMARY_PORT_WAIT_REASON: problem.unwrap_or_else(|| obstacle.text().to_owned()),
+        );
+    }
 }
 
 /// Adds the fields of synchronous replication.

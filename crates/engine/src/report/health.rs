@@ -1,5 +1,5 @@
 //! The report for machines and for the doctor: its section `Health`, the findings, a scrape, and the
-//! two probes. None of them waits for a shard.
+//! probes. None of them waits for a shard.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,6 +14,7 @@ use ochre_observe::{fields, parts};
 use ochre_pubsub::Kind;
 
 use super::{Observed, Shown, build};
+use crate::actions::primary_port::{Obstacle, Route, obstacle, route};
 use crate::actions::survey::{Reach, survey};
 use crate::actions::{group, restart};
 use crate::engine::{Engine, LogKind};
@@ -278,6 +279,10 @@ pub enum Unhealthy {
     ClusterDown,
     /// The node does not count towards the majority of its group yet.
     NoMember,
+    /// This node does not serve `primary-port`, or reaches no primary that does.
+    NoPrimary(Obstacle),
+    /// This node has no `primary-port`.
+    NoPrimaryPort,
 }
 
 impl std::fmt::Display for Unhealthy {
@@ -297,6 +302,8 @@ impl std::fmt::Display for Unhealthy {
                 f.write_str("the node does not count towards its group's majority yet")
             }
             Self::ClusterDown => f.write_str("the cluster is down"),
+            Self::NoPrimary(obstacle) => f.write_str(obstacle.text()),
+            Self::NoPrimaryPort => f.write_str("primary-port is not set"),
         }
     }
 }
@@ -345,5 +352,27 @@ pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     if !group::with(engine, |machine| machine.is_ready()) {
         return Err(Unhealthy::NoMember);
     }
+
+    // Within `sync-timeout`, a client only sees a slow connect.
+    let settings = &engine.settings();
+    let now_ms = engine.host.now().steady_ms;
+    if settings.has_primary_port()
+        && let Route::Nowhere(obstacle) = route(engine, settings, now_ms)
+        && now_ms - engine.primary_port.routed_at.load(Relaxed) > settings.sync_timeout_ms
+    {
+        return Err(Unhealthy::NoPrimary(obstacle));
+    }
     Ok(())
+}
+
+/// Fails unless this server serves the clients of its `primary-port` itself, without a relay.
+pub fn primacy(engine: &Engine) -> Result<(), Unhealthy> {
+    liveness(engine)?;
+    let settings = &engine.settings();
+    if !settings.has_primary_port() {
+        return Err(Unhealthy::NoPrimaryPort);
+    }
+
+    let obstacle = obstacle(engine, settings, engine.host.now().steady_ms);
+    obstacle.map_or(Ok(()), |obstacle| Err(Unhealthy::NoPrimary(obstacle)))
 }

@@ -23,7 +23,7 @@ use crate::engine::Engine;
 use crate::host::Facts;
 use crate::state::config::RuntimeConfig;
 
-pub use self::health::{Unhealthy, findings, liveness, readiness, scrape};
+pub use self::health::{Unhealthy, findings, liveness, primacy, readiness, scrape};
 
 /// The server state from which INFO's sections are built, read once per report.
 struct Observed {

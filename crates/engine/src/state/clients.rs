@@ -245,6 +245,15 @@ pub const FLAG_GROUP_LINK: u32 = 1 << 21;
 /// The connection is beyond `maxclients`, and has yet to prove that it is a member's or a sentinel's.
 pub const FLAG_UNPROVEN: u32 = 1 << 22;
 
+/// The client has connected to a `primary-port`, of this node or of a replica that relays it here.
+pub const FLAG_PRIMARY_PORT: u32 = 1 << 23;
+
+/// This replica passes the client's bytes on to its primary.
+pub const FLAG_RELAYED: u32 = 1 << 24;
+
+/// The beginning of the name that a sentinel gives its connections.
+pub(crate) const SENTINEL_PREFIX: &str = "sentinel-";
+
 /// A client's connection name, library information and user name.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
@@ -305,6 +314,11 @@ impl ClientInfo {
     /// Returns a copy of the client's names.
     pub fn names(&self) -> Names {
         self.names.lock().clone()
+    }
+
+    /// Whether the client has named itself as a sentinel does.
+    pub(crate) fn is_sentinel(&self) -> bool {
+        self.names.lock().name.starts_with(SENTINEL_PREFIX)
     }
 
     /// The user's name.

@@ -24,6 +24,7 @@ pub mod own_keys;
 pub mod pause;
 pub mod prefix_walk;
 pub mod primary_link;
+pub mod primary_port;
 pub mod registry;
 pub mod replicas;
 pub mod scripts;

@@ -34,6 +34,8 @@ pub const SLOT_MOVE: Reason = reason("slot-move", Broadcast, After(2));
 pub const REPLICATION_LAG: Reason = reason("replication-lag", Replication, After(100));
 /// The leader of a group has no lease at the moment.
 pub const LEASE: Reason = reason("lease", Broadcast, After(100));
+/// A client of `primary-port` waits for a primary that serves that port.
+pub const PRIMARY: Reason = reason("primary", Broadcast, After(100));
 /// Too many of the client's replies wait for a majority of the group.
 pub const UNCOMMITTED_OUTPUT: Reason = reason("uncommitted-output", OwnOutput, After(100));
 /// The command has a ticket in the admission queue, because its keys are in use or memory is short.

@@ -86,6 +86,7 @@ const RULES: &[(&str, Rule)] = &[
     ("failed-node", failed_node),
     ("majority", majority),
     ("volatile", volatile_group),
+    ("primary-port", primary_port),
     ("replication", replication),
     ("resync", resync),
     ("set-aside", set_aside),
@@ -427,6 +428,19 @@ fn volatile_group(evidence: &Evidence<'_>) -> Option<Advice> {
     let title = phrase!("{0} crashes at once would stop the group for good", quorum);
     let detail = phrase!("Set appendonly yes and appendfsync always on all members.");
     Some(Advice::new(Look, title, detail, "nodes".into()))
+}
+
+/// Reports that the clients of `primary-port` reach no primary, for longer than a usual failover takes.
+fn primary_port(evidence: &Evidence<'_>) -> Option<Advice> {
+    let seconds = evidence.report.number(Field::PRIMARY_PORT_WAIT_SECONDS);
+    if seconds < 5.0 {
+        return None;
+    }
+
+    let title =
+        phrase!("The clients of primary-port have reached no primary for {0}", duration(seconds));
+    let detail = phrase!("The reason: {0}", evidence.report.text(Field::PRIMARY_PORT_WAIT_REASON));
+    Some(Advice::new(Action, title, detail, "nodes".into()))
 }
 
 /// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.

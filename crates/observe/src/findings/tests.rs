@@ -172,6 +172,12 @@ fn a_group_is_reported_unless_it_is_whole() {
 }
 
 #[test]
+fn a_primary_port_without_a_primary_is_reported_after_five_seconds() {
+    assert_eq!(with_fields!(PRIMARY_PORT_WAIT_SECONDS: 4), "");
+    assert!(with_fields!(PRIMARY_PORT_WAIT_SECONDS: 5).contains("no primary for 5 s"));
+}
+
+#[test]
 fn a_refusal_is_reported_for_half_a_minute() {
     let found = with_fields!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 29);
     assert_eq!(found, "Commands were refused with OOM, last 29 s ago");

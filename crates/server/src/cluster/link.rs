@@ -16,7 +16,9 @@ use ochre_os::poll::{Registry, Token};
 /// Progress of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// This node connects, and then shakes hands.
     Connecting,
+    /// The other node has connected.
     Handshaking,
     Open,
 }
@@ -90,26 +92,13 @@ impl Link {
     /// Advances the connect and the handshake. Returns the addresses once, when the connection
     /// becomes open.
     pub(super) fn advance(&mut self) -> io::Result<Option<Ends>> {
-        if self.phase == Phase::Connecting {
-            let stream = self.socket.raw();
-            if let Some(error) = stream.take_error()? {
-                return Err(error);
-            }
-            match stream.peer_addr() {
-                Ok(_) => self.phase = Phase::Handshaking,
-                Err(error) if error.kind() == io::ErrorKind::NotConnected => return Ok(None),
-                Err(error) => return Err(error),
-            }
-        }
-
-        if self.phase == Phase::Open {
+        let is_new = match self.phase {
+            Phase::Connecting => self.socket.finish_connect()?,
+            Phase::Handshaking => self.socket.finish_handshake()?,
+            Phase::Open => false,
+        };
+        if !is_new {
             return Ok(None);
-        }
-        while !self.socket.handshake()? {
-            // Bytes already buffered by TLS trigger no further event.
-            if !self.socket.may_hold_more(0, 1) {
-                return Ok(None);
-            }
         }
 
         self.phase = Phase::Open;

@@ -19,10 +19,12 @@ use ochre_base::plant;
 use ochre_base::recipient::Recipient;
 use ochre_config::Settings;
 use ochre_config::snapshot::TlsUser;
+use ochre_engine::actions::acl;
 use ochre_engine::engine::Engine;
 use ochre_engine::session::Session;
-use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
+use ochre_engine::state::clients::{ClientInfo, FLAG_PRIMARY_PORT, FLAG_TLS};
 use ochre_engine::state::mailbox::{Message, Wake};
+use ochre_engine::state::primary_port::Introduction;
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
 use ochre_os::sync::Mutex;
@@ -31,9 +33,10 @@ use ochre_resp::Protocol;
 use super::hand_off::Returned;
 use super::load::Policy;
 use super::{Balancer, EventLoop, LoopWaker, Shared};
-use crate::event_loop::connection::Connection;
+use crate::event_loop::connection::{Connection, Phase};
 use crate::process::reason;
 use crate::sockets::guest::{Entrance, Guest};
+use crate::sockets::listening::Port;
 use crate::sockets::tls::user_names;
 
 /// TLS handshake timeout in milliseconds. Allows for a distant client and a few retransmissions.
@@ -52,8 +55,19 @@ from the same host, followed by CONFIG REWRITE to keep it so, or with '--protect
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) socket: Socket,
-    /// The identity of a connection from inside the process.
-    pub(super) guest: Option<Guest>,
+    pub(super) origin: Origin,
+}
+
+/// The way by which a connection has come.
+#[derive(Debug)]
+pub(super) enum Origin {
+    /// A listener has accepted it.
+    Listener(Port),
+    /// It comes from inside the process, with this identity.
+    Guest(Guest),
+    /// A replica has introduced this client of its `primary-port`. The socket is the replica's, so
+    /// nothing that the socket says of its peer counts.
+    Relay(Box<Introduction>),
 }
 
 /// The content of an [`LoopInbox`].
@@ -111,7 +125,7 @@ impl Entrance for Shared {
         let (near, far) = UnixStream::pair()?;
         far.set_nonblocking(true)?;
         let socket = Socket::Unix(ochre_os::net::Socket::from(far).into());
-        self.inboxes[0].hand_over(Arrival { socket, guest: Some(guest) });
+        self.inboxes[0].hand_over(Arrival { socket, origin: Origin::Guest(guest) });
         Ok(near)
     }
 }
@@ -132,7 +146,9 @@ impl EventLoop {
         };
         for _ in 0..quota {
             match self.shared.listening.accept(token) {
-                Ok(Some(socket)) => self.place(Arrival { socket, guest: None }),
+                Ok(Some((socket, port))) => {
+                    self.place(Arrival { socket, origin: Origin::Listener(port) })
+                }
                 Ok(None) => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -197,39 +213,39 @@ impl EventLoop {
 
     /// Adds a new connection to this loop, or rejects it.
     fn arrive(&mut self, arrival: Arrival) {
+        let seeks_primary = matches!(arrival.origin, Origin::Listener(Port::Primary))
+            && !arrival.socket.is_handshaking();
+
         let admitted = self.admit(arrival).inspect_err(|_| self.own_inbox().left());
-        if let Err(error) = admitted.and_then(|connection| self.insert(connection)) {
-            crate::process::log::verbose(&format!(
+        match admitted.and_then(|connection| self.insert(connection)) {
+            Ok(index) if seeks_primary => self.seek_primary(index),
+            Ok(_) => {}
+            Err(error) => crate::process::log::verbose(&format!(
                 "Dropped a client connection during setup: {error}"
-            ));
+            )),
         }
     }
 
     fn admit(&self, arrival: Arrival) -> io::Result<Box<Connection>> {
-        let Arrival { mut socket, guest } = arrival;
+        let Arrival { mut socket, origin } = arrival;
         let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
 
-        let is_tls = socket.is_tls();
-        let is_local = guest.as_ref().map_or_else(|| socket.is_local(), |guest| guest.is_local);
-        if !is_tls && is_denied(settings, self.engine.acl.needs_no_password(), is_local) {
+        let is_local = match &origin {
+            Origin::Listener(_) => socket.is_local(),
+            Origin::Guest(guest) => guest.is_local,
+            Origin::Relay(_) => false,
+        };
+        let is_handshaking = socket.is_handshaking();
+        if !is_handshaking && is_denied(settings, self.engine.acl.needs_no_password(), is_local) {
             return self.reject(&mut socket, DENIED);
         }
 
-        let (addr, laddr) = socket.addresses(&self.shared.unix_path);
-        let mut info = client_info(self.engine, &self.worker, &socket, addr, laddr);
-        info.is_local = is_local;
-        if let Some(guest) = &guest {
-            (info.addr, info.laddr) = guest.addresses.clone();
-            info.is_unix = false;
-            info.change_names(|names| names.name = guest.name.to_owned());
-        }
-
-        let info = Arc::new(info);
+        let info = Arc::new(self.client_info(&socket, &origin, is_local));
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
             plant!(NoReserve, return self.reject(&mut socket, TOO_MANY));
             // A group serves nobody unless its members and sentinels can connect.
-            if !self.engine.group.is_on() {
+            if !self.engine.group.is_on() || info.has_flag(FLAG_PRIMARY_PORT) {
                 return self.reject(&mut socket, TOO_MANY);
             }
             if let Some(oldest) = self.engine.clients.add_reserved(Arc::clone(&info)) {
@@ -238,32 +254,83 @@ impl EventLoop {
         }
 
         let mut session = Session::new(info, false);
-        ochre_engine::actions::acl::admit(self.engine, &mut session);
-        if let Some(guest) = guest {
-            ochre_engine::actions::acl::become_user(&mut session, guest.user);
-            session.set_protocol(Protocol::Resp3);
+        acl::admit(self.engine, &mut session);
+        if session.uses_primary_port() {
+            self.engine.primary_port.note_use();
+        }
+
+        // A relay's connection has been counted before its introduction.
+        if !is_handshaking && !matches!(origin, Origin::Relay(_)) {
+            self.engine.stats(self.worker.index).connections += 1;
+        }
+        match origin {
+            Origin::Listener(_) => {}
+            Origin::Guest(guest) => {
+                acl::become_user(&mut session, guest.user);
+                session.set_protocol(Protocol::Resp3);
+            }
+            Origin::Relay(introduction) => {
+                let certificate = introduction.certificate.as_deref();
+                log_in_by_certificate(self.engine, &self.worker, &mut session, certificate);
+                session.relayed_by = Some(introduction.node);
+            }
         }
 
         let mut connection = Box::new(Connection::new(socket, session));
-        if is_tls {
-            connection.handshake_until = Some(self.worker.now.steady_ms + HANDSHAKE_MS);
-        } else {
-            self.engine.stats(self.worker.index).connections += 1;
+        if is_handshaking {
+            connection.phase =
+                Phase::Handshake { until_ms: self.worker.now.steady_ms + HANDSHAKE_MS };
         }
         Ok(connection)
+    }
+
+    /// The description of a new client, as CLIENT LIST shows it.
+    fn client_info(&self, socket: &Socket, origin: &Origin, is_local: bool) -> ClientInfo {
+        let now = self.worker.now.steady_ms.second();
+        let id = self.engine.clients.next_id();
+        let (addr, laddr) = socket.addresses(&self.shared.unix_path);
+        let mut info = ClientInfo {
+            id,
+            recipient: Recipient::new(id, self.worker.index),
+            addr,
+            laddr,
+            fd: socket.fd(),
+            is_local,
+            created: now,
+            last_seen: now.into(),
+            ..ClientInfo::internal()
+        };
+
+        match origin {
+            Origin::Listener(port) => {
+                info.is_unix = matches!(socket, Socket::Unix(_));
+                info.set_flag(FLAG_TLS, socket.is_tls());
+                info.set_flag(FLAG_PRIMARY_PORT, *port == Port::Primary);
+            }
+            Origin::Guest(guest) => {
+                (info.addr, info.laddr) = guest.addresses.clone();
+                info.change_names(|names| names.name = guest.name.to_owned());
+            }
+            Origin::Relay(introduction) => {
+                info.addr = introduction.addr.to_string();
+                info.laddr = introduction.laddr.to_string();
+                info.set_flag(FLAG_TLS, introduction.is_tls);
+                info.set_flag(FLAG_PRIMARY_PORT, true);
+            }
+        }
+        info
     }
 
     /// Advances a pending TLS handshake. Returns true once commands can be read.
     pub(super) fn drive_handshake(&mut self, index: usize) -> bool {
         let Some(connection) = self.io.connections.here(index) else { return false };
-        let Some(until) = connection.handshake_until else { return true };
+        let Some(until) = connection.handshake_until() else { return true };
 
         match connection.socket.handshake() {
             Ok(true) => {
-                connection.handshake_until = None;
+                connection.phase = Phase::Commands;
                 self.io.timers.remove(&(until, connection.session.id()));
-                self.welcome(index);
-                true
+                self.welcome(index)
             }
             Ok(false) => {
                 if connection.socket.may_hold_more(0, 1) {
@@ -300,46 +367,37 @@ impl EventLoop {
         self.close(index);
     }
 
-    /// Admits a client after its handshake, as the user named by its certificate, if any.
-    fn welcome(&mut self, index: usize) {
-        let Some(connection) = self.io.connections.here(index) else { return };
+    /// Admits a client after its handshake, as the user named by its certificate, if any. Returns true
+    /// if its turn goes on, with its commands or with its refusal.
+    fn welcome(&mut self, index: usize) -> bool {
+        let Some(connection) = self.io.connections.here(index) else { return false };
         let settings = &self.worker.runtime.settings;
         let open = self.engine.acl.needs_no_password();
         let denied = is_denied(settings, open, connection.socket.is_local());
-        let user = settings.tls.user;
 
         let mut stats = self.engine.stats(self.worker.index);
         if denied {
             stats.rejected_connections += 1;
             connection.output.buffer().extend_from_slice(DENIED);
             connection.session.close_after_reply = true;
-            return;
+            return true;
         }
         stats.connections += 1;
         drop(stats);
 
-        let Some(certificate) = connection.socket.certificate() else { return };
-        if user == TlsUser::Off {
-            return;
+        let certificate = connection.socket.certificate();
+        log_in_by_certificate(self.engine, &self.worker, &mut connection.session, certificate);
+        let seeks_primary = connection.session.uses_primary_port();
+        if seeks_primary {
+            self.seek_primary(index);
         }
-
-        let names = user_names(user, certificate);
-        let session = &mut connection.session;
-        match ochre_engine::actions::acl::admit_certified(
-            self.engine,
-            session,
-            &names,
-            &self.worker,
-        ) {
-            Some(_) => crate::process::log::verbose("TLS: the client's certificate names its user"),
-            None => crate::process::log::verbose("TLS: the client's certificate names no user"),
-        }
+        !seeks_primary
     }
 
     fn reject(&self, socket: &mut Socket, line: &[u8]) -> io::Result<Box<Connection>> {
         // The send buffer is empty, so one line fits; errors are ignored. A TLS client cannot
         // receive anything before its handshake.
-        if !socket.is_tls() {
+        if !socket.is_handshaking() {
             drop(socket.write(line));
         }
         self.engine.stats(self.worker.index).rejected_connections += 1;
@@ -352,26 +410,19 @@ fn is_denied(settings: &Settings, open: bool, is_local: bool) -> bool {
     settings.protected_mode && open && !is_local
 }
 
-fn client_info(
+/// Logs a new session in as the user that its certificate names, if `tls-auth-clients-user` asks for that.
+fn log_in_by_certificate(
     engine: &Engine,
     worker: &Worker,
-    socket: &Socket,
-    addr: String,
-    laddr: String,
-) -> ClientInfo {
-    let now = worker.now.steady_ms.second();
-    let id = engine.clients.next_id();
-    ClientInfo {
-        id,
-        recipient: Recipient::new(id, worker.index),
-        addr,
-        laddr,
-        fd: socket.fd(),
-        is_unix: matches!(socket, Socket::Unix(_)),
-        created: now,
-        flags: AtomicU32::new(if socket.is_tls() { FLAG_TLS } else { 0 }),
-        last_seen: now.into(),
-        ..ClientInfo::internal()
+    session: &mut Session,
+    certificate: Option<&[u8]>,
+) {
+    let user = worker.runtime.settings.tls.user;
+    let Some(certificate) = certificate.filter(|_| user != TlsUser::Off) else { return };
+
+    match acl::admit_certified(engine, session, &user_names(user, certificate), worker) {
+        Some(_) => crate::process::log::verbose("TLS: the client's certificate names its user"),
+        None => crate::process::log::verbose("TLS: the client's certificate names no user"),
     }
 }
 

@@ -33,6 +33,7 @@ use ochre_net::input::{Got, Input};
 use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
+use crate::event_loop::relay::Relay;
 use crate::event_loop::{Shared, ThreadResources};
 use crate::persist::aof::FlushAttempted;
 
@@ -87,8 +88,7 @@ pub(crate) struct Connection {
     pub(crate) hung_up: bool,
     /// A write has failed. The connection is closed once its input has run.
     pub(crate) cannot_write: bool,
-    /// TLS handshake deadline; `None` once the handshake is done.
-    pub(crate) handshake_until: Option<SteadyTime>,
+    pub(crate) phase: Phase,
     /// Steady second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<SteadySecond>,
     /// This connection's share of the event loop's client memory total.
@@ -97,6 +97,19 @@ pub(crate) struct Connection {
     uncounted: Uncounted,
     /// The part of the input that eviction makes room for.
     incoming: Incoming,
+}
+
+/// What the event loop does with a connection's input.
+#[derive(Debug)]
+pub(crate) enum Phase {
+    /// It runs the commands.
+    Commands,
+    /// It advances the TLS handshake, which must end by this time.
+    Handshake { until_ms: SteadyTime },
+    /// It leaves the input in the socket until a primary serves `primary-port`, or until this time.
+    Waiting { until_ms: SteadyTime },
+    /// It passes the input on to the primary.
+    Relayed(Box<Relay>),
 }
 
 /// A connection's wait for the memory of its input.
@@ -157,12 +170,22 @@ impl Connection {
             is_listed_as_held: false,
             hung_up: false,
             cannot_write: false,
-            handshake_until: None,
+            phase: Phase::Commands,
             over_soft_since: None,
             counted: 0,
             uncounted: Uncounted::default(),
             incoming: Incoming::default(),
         }
+    }
+
+    /// The deadline of the TLS handshake, while it is in progress.
+    pub(crate) fn handshake_until(&self) -> Option<SteadyTime> {
+        if let Phase::Handshake { until_ms } = self.phase { Some(until_ms) } else { None }
+    }
+
+    /// The connection's relay, if it has one.
+    pub(super) fn relay(&mut self) -> Option<&mut Relay> {
+        if let Phase::Relayed(relay) = &mut self.phase { Some(relay) } else { None }
     }
 
     /// Takes note that the connection is in none of its event loop's lists.
@@ -177,7 +200,7 @@ impl Connection {
         let session = &self.session;
         let is_ordinary = session.authenticated
             && session.replica.is_none()
-            && self.handshake_until.is_none()
+            && matches!(self.phase, Phase::Commands)
             && !self.hung_up;
         let is_idle = self.ahead.is_none()
             && self.input.is_empty()
@@ -253,7 +276,10 @@ impl Connection {
                         Next::Stay
                     });
                 }
-                Got::Closed => return Ok(Next::Close),
+                Got::Closed => {
+                    self.hung_up = true;
+                    return Ok(Next::Close);
+                }
                 Got::Bytes { read, asked, in_scratch } => (read, asked, in_scratch),
             };
 
@@ -595,6 +621,7 @@ impl Connection {
         let lists = self.session.memory();
         let input = self.input.len() + self.input.spare_capacity();
         let ranges = self.parser.memory_bytes();
+        let relay = self.relay().map_or(0, |relay| relay.memory_bytes());
 
         let is_trusted = self.session.authenticated && self.session.import.is_none();
         let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
@@ -602,10 +629,11 @@ impl Connection {
         self.incoming.set(if may_evict { input + awaited } else { 0 });
 
         // The large strings in the output are shared with the keys.
-        self.uncounted.set(occupied(input) + self.output.allocated() + ranges);
+        self.uncounted.set(occupied(input) + self.output.allocated() + ranges + relay);
         let fixed =
             size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + LIST_OVERHEAD;
-        fixed + self.socket.memory_bytes() + input + ranges + self.output.memory_bytes() + lists
+        let buffers = input + ranges + self.output.memory_bytes() + relay;
+        fixed + self.socket.memory_bytes() + buffers + lists
     }
 
     /// Frees the spare buffer capacity of an idle client.

@@ -5,6 +5,8 @@
 //! has become committed. If the outcome of a command is unknown, its connection is closed: a client
 //! would take an error for "not done".
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use ochre_base::clock::BootTime;
 use ochre_engine::state::group::leader_term::Outcome;
 use ochre_engine::state::mailbox::Message;
@@ -85,6 +87,16 @@ impl EventLoop {
 
     /// Closes a connection, after its held output has left.
     pub(super) fn close_after_release(&mut self, index: usize) {
+        // A relay that stops ends its client's input, and still waits for all replies.
+        if let Some(connection) = self.io.connections.here(index)
+            && connection.session.uses_primary_port()
+            && connection.hung_up
+            && !connection.cannot_write
+            && !connection.session.info.is_killed.load(Relaxed)
+        {
+            return self.dismiss(index);
+        }
+
         if let Some(connection) = self.io.connections.here(index)
             && connection.is_listed_as_held
             && connection.session.held.is_active()

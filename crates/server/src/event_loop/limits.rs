@@ -30,6 +30,7 @@ use ochre_engine::state::clients::{
 };
 use ochre_engine::state::mailbox::Message;
 
+use super::connection::Phase;
 use super::{EventLoop, shown};
 use crate::process::log;
 
@@ -279,7 +280,9 @@ impl EventLoop {
             }
 
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
-            let waits = session.is_waiting() || session.monitor;
+            // Only the primary knows whether a relayed client is idle or blocked.
+            let is_passing = matches!(connection.phase, Phase::Waiting { .. } | Phase::Relayed(_));
+            let waits = session.is_waiting() || session.monitor || is_passing;
             if timeout > 0 && idle > timeout && !waits {
                 log::verbose("Closing idle client");
                 self.close(index);

@@ -3,7 +3,7 @@
 //! The connection has all its state in itself: buffers, TLS, session and held output. Other threads
 //! reach it through its `Recipient`, and its mail moves with it ([`mailbox::migrate`]). A loop's
 //! lists and timers follow from that state, so the new loop builds them again. It does the same when
-//! a connection returns from a slow command. So any connection can move: blocked, paused, or a replica's.
+//! a connection returns from a slow command. So any connection can move: blocked, paused, relayed, or a replica's.
 //!
 //! **Invariants**
 //! - A connection leaves only when its loop has handled all the events and mail that it has taken.
@@ -20,6 +20,7 @@ use ochre_os::poll::Token;
 
 use super::EventLoop;
 use super::connection::Connection;
+use super::primary_port::PRIMARY_SIDE;
 use crate::process::{log, reason};
 
 impl EventLoop {
@@ -42,6 +43,12 @@ impl EventLoop {
         if let Err(error) = poll.registry().deregister(connection.socket.raw()) {
             return log::verbose(&format!("A connection cannot migrate: {}", reason(&error)));
         }
+        if connection
+            .relay()
+            .is_some_and(|it| poll.registry().deregister(it.primary.raw()).is_err())
+        {
+            return self.close(index);
+        }
 
         let Some(connection) = self.remove(index) else { return };
         self.engine.stats(self.worker.index).migrations += 1;
@@ -58,7 +65,7 @@ impl EventLoop {
         };
         connection.unlist();
         // TLS may have buffered a part of the handshake, for which no event comes.
-        connection.unread |= connection.handshake_until.is_some();
+        connection.unread |= connection.handshake_until().is_some();
 
         let client = connection.session.id();
         self.catch_up(&connection.session);
@@ -75,13 +82,18 @@ impl EventLoop {
     /// Adds a connection to this loop, and returns its index. After an error it is closed.
     pub(super) fn insert(&mut self, mut connection: Box<Connection>) -> io::Result<usize> {
         let index = self.io.connections.next_index();
-        let registered = connection.socket.register(self.io.registry()?, Token(index));
+        let registry = self.io.registry()?;
+        let mut registered = connection.socket.register(registry, Token(index));
+        if let Some(relay) = connection.relay() {
+            registered =
+                registered.and(relay.primary.register(registry, Token(PRIMARY_SIDE + index)));
+        }
 
         // These events are of the index's previous owner.
-        self.io.ready.retain(|ready| ready.token != index);
+        self.io.ready.retain(|ready| ready.token != index && ready.token != PRIMARY_SIDE + index);
         self.io.unread.retain(|other| *other != index);
 
-        if let Some(until) = connection.handshake_until {
+        if let Some(until) = connection.handshake_until() {
             self.io.timers.insert((until, connection.session.id()));
         }
         self.io.connections.insert(connection);
@@ -97,7 +109,7 @@ impl EventLoop {
         self.own_inbox().left();
 
         let session = &connection.session;
-        if let Some(at) = connection.handshake_until.or_else(|| session.blocked()?.deadline) {
+        if let Some(at) = connection.handshake_until().or_else(|| session.blocked()?.deadline) {
             self.io.timers.remove(&(at, session.id()));
         }
         Some(connection)

@@ -11,6 +11,7 @@
 //! - [`connections`]: where each connection is;
 //! - [`load`], [`balancer`], [`migration`]: which loops are active, and how connections move;
 //! - [`replicas`]: the stream to replicas;
+//! - [`primary_port`], [`relay`]: clients that want the primary, and their bytes through a replica;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
 //! - [`held`]: output that waits for the disk, or for a majority of the group;
 //! - [`waiting`]: clients that wait;
@@ -29,7 +30,9 @@ mod held;
 mod limits;
 mod load;
 mod migration;
+mod primary_port;
 mod read_ahead;
+mod relay;
 mod replicas;
 mod schedule;
 mod tasks;
@@ -61,7 +64,8 @@ use ochre_os::thread;
 use ochre_resp::request::ArgRange;
 
 use self::connections::{Connections, Presence};
-use crate::event_loop::connection::{Connection, Next, Traffic};
+use crate::event_loop::connection::{Connection, Next, Phase, Traffic};
+use crate::event_loop::primary_port::PRIMARY_SIDE;
 use crate::event_loop::schedule::{ParkedTasks, Schedule};
 use crate::link::Services;
 use crate::link::members::GroupSwitch;
@@ -70,6 +74,7 @@ use crate::persist::identity::IdentityFile;
 use crate::process::clock::Clock;
 use crate::process::instance;
 use crate::process::oom_score::OomScore;
+use crate::sockets::lingering::Lingering;
 use crate::sockets::listening::{FIRST_TOKEN, Listening};
 
 pub(crate) use self::accept::LoopInbox;
@@ -82,6 +87,8 @@ const WAKER: Token = Token(usize::MAX);
 const EVENTS: usize = 256;
 /// Time allowed at shutdown for clients to read their pending replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for the clients of `primary-port`, whose replies may have to come from the primary first.
+const RELAY_DRAIN_TIMEOUT: Duration = Duration::from_millis(relay::DRAIN_MS as u64);
 /// Poll timeout of a dormant loop, which only waits for a message.
 const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Retry interval for flushing replies at shutdown.
@@ -92,6 +99,8 @@ const DRAIN_STEP: Duration = Duration::from_millis(2);
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) listening: Listening,
+    /// The sockets of `primary-port` that wait for their clients to close.
+    pub(crate) lingering: Lingering,
     /// The append-only file.
     pub(crate) aof: Aof,
     /// The file with this node's ID in its synchronous group.
@@ -392,10 +401,18 @@ impl EventLoop {
         }
     }
 
+    /// Allocates the read buffer again, if the loop has been dormant.
+    #[inline]
+    fn restore_scratch(&mut self) {
+        if self.scratch.is_empty() {
+            self.scratch = vec![0; SCRATCH].into_boxed_slice();
+        }
+    }
+
     /// Serves the connections that are ready.
     fn handle(&mut self) {
-        if self.scratch.is_empty() && !self.io.ready.is_empty() {
-            self.scratch = vec![0; SCRATCH].into_boxed_slice();
+        if !self.io.ready.is_empty() {
+            self.restore_scratch();
         }
 
         let mut examined = 0;
@@ -409,8 +426,12 @@ impl EventLoop {
 
             let Some(ready) = self.io.ready.pop_front() else { break };
             let index = ready.token;
-            if index >= FIRST_TOKEN {
-                self.accept(index);
+            if index >= PRIMARY_SIDE {
+                if index >= FIRST_TOKEN {
+                    self.accept(index);
+                } else {
+                    self.primary_ready(ready);
+                }
                 continue;
             }
 
@@ -506,6 +527,7 @@ impl EventLoop {
         // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
+            let is_closing = self.close_primary_port();
             self.release_output(&self.flush_aof());
             let mut pending = false;
             for index in self.io.connections.indices() {
@@ -513,7 +535,8 @@ impl EventLoop {
                 pending |= self.io.connections.here(index).is_some_and(|left| left.has_output());
             }
             let waited = Duration::from_nanos(self.shared.clock.ticks_ns() - began);
-            if !pending || waited > DRAIN_TIMEOUT {
+            if (!pending || waited > DRAIN_TIMEOUT) && (!is_closing || waited > RELAY_DRAIN_TIMEOUT)
+            {
                 return;
             }
             thread::sleep(DRAIN_STEP);
@@ -548,7 +571,20 @@ impl EventLoop {
     }
 
     fn readable(&mut self, index: usize) {
-        if self.drive_handshake(index) {
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let runs_commands = match &mut connection.phase {
+            Phase::Commands => true,
+            Phase::Handshake { .. } => self.drive_handshake(index),
+            Phase::Waiting { .. } => false,
+            Phase::Relayed(relay) => {
+                relay.requests.note_readable(connection.hung_up);
+                connection.unread = false;
+                self.turn_relay(index);
+                false
+            }
+        };
+
+        if runs_commands {
             self.with_connection(index, Connection::on_readable);
         } else {
             self.count_request(index);
@@ -617,13 +653,16 @@ impl EventLoop {
 
     fn writable(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
-        if connection.handshake_until.is_some() {
-            self.readable(index);
-        } else if connection.stuck || connection.socket.has_unsent() {
-            connection.stuck = false;
-            let now = self.worker.now.steady_ms.second();
-            connection.session.info.last_seen.store(now, Ordering::Relaxed);
-            self.flush(index);
+        match &connection.phase {
+            Phase::Handshake { .. } => self.readable(index),
+            Phase::Relayed(relay) if relay.replies.is_stuck => self.turn_relay(index),
+            _ if connection.stuck || connection.socket.has_unsent() => {
+                connection.stuck = false;
+                let now = self.worker.now.steady_ms.second();
+                connection.session.info.last_seen.store(now, Ordering::Relaxed);
+                self.flush(index);
+            }
+            _ => {}
         }
     }
 
@@ -663,13 +702,18 @@ impl EventLoop {
 
     fn close(&mut self, index: usize) {
         let Some(mut connection) = self.remove(index) else { return };
-        connection.socket.close_notify();
 
         let session = &mut connection.session;
         if session.info.has_flag(FLAG_UNPROVEN) {
             self.engine.stats(self.worker.index).rejected_connections += 1;
         }
         delivery::disconnect(self.engine, session, self.worker.now.steady_ms.second());
+
+        if session.uses_primary_port() || session.introduction.is_some() {
+            self.release_socket(connection);
+        } else {
+            connection.socket.close_notify();
+        }
     }
 
     fn receive(&mut self, message: Message) {

@@ -22,6 +22,7 @@ use super::schedule::On::{AllLoops, FirstLoop};
 use super::schedule::Run::{Clients, Keys, Server};
 use super::schedule::{Step, Task, task};
 use super::{EventLoop, replicas};
+use crate::link::relay;
 use crate::persist::aof::recovery_files;
 use crate::persist::save;
 use crate::process::huge_pages::HugePages;
@@ -40,6 +41,9 @@ pub(super) const TASKS: &[Task] = &[
     task("tune-curve",        Clients(tune_curve),                  Second,     FirstLoop, cron_is_on),
     task("reload-tls",        Clients(reload_tls),                  Second,     FirstLoop, cron_is_on),
     task("ping-replicas",     Clients(EventLoop::ping_replicas),    Second,     FirstLoop, cron_is_on),
+    task("relay-link",        Clients(start_relay_link),            TickOrWake, FirstLoop, |_, worker| worker.runtime.settings.has_primary_port()),
+    task("primary-port",      Clients(tend_primary_port),           TickOrWake, AllLoops,  uses_primary_port),
+    task("close-lingering",   Clients(close_lingering),             Tick,       FirstLoop, uses_primary_port),
     task("defragment",        Server(defragment),                   Tick,       AllLoops,  always),
     task("note-peak",         Server(note_peak),                    Tick,       AllLoops,  is_loaded),
     task("huge-pages",        Server(choose_huge_pages),            Tick,       FirstLoop, is_loaded),
@@ -112,6 +116,11 @@ fn may_expire(engine: &Engine, worker: &Worker) -> bool {
     may_expire_own_keys(engine, worker) && !worker.keeps_expired(engine) && !engine.failover.is_on()
 }
 
+/// A primary without the directive can still have clients that its replicas relay.
+fn uses_primary_port(engine: &Engine, worker: &Worker) -> bool {
+    worker.runtime.settings.has_primary_port() || engine.primary_port.is_used()
+}
+
 fn charge_cpu_time(event_loop: &mut EventLoop) {
     event_loop.shared.pool.time.charge();
 }
@@ -135,6 +144,18 @@ fn tune_curve(event_loop: &mut EventLoop) {
 fn reload_tls(event_loop: &mut EventLoop) {
     let EventLoop { shared, worker, .. } = event_loop;
     shared.listening.tls.reload_when_due(&worker.runtime.settings.tls, worker.now.steady_ms);
+}
+
+fn start_relay_link(event_loop: &mut EventLoop) {
+    relay::start(event_loop.engine, &event_loop.shared.listening.tls);
+}
+
+fn tend_primary_port(event_loop: &mut EventLoop) {
+    event_loop.tend_primary_port();
+}
+
+fn close_lingering(event_loop: &mut EventLoop) {
+    event_loop.poll_lingering();
 }
 
 /// Every loop keeps resident memory near `maxmemory`, and the first one runs the passes. See [`super::defrag`].

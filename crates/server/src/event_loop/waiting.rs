@@ -149,7 +149,7 @@ impl EventLoop {
             let Some(index) = self.io.connections.index_of(client) else { continue };
             let Some(connection) = self.io.connections.here(index) else { continue };
             let deadline = connection.session.blocked().and_then(|blocked| blocked.deadline);
-            if connection.handshake_until.is_some() {
+            if connection.handshake_until().is_some() {
                 self.refuse_handshake(index, "TLS handshake timed out");
             } else if connection.is_starved() {
                 self.readable(index);
@@ -218,6 +218,11 @@ impl EventLoop {
             && session
                 .blocked()
                 .is_some_and(|it| engine.primary_link.has_copied_since(it.role_version));
+
+        // A client of `primary-port` connects again, and should not learn of the other role.
+        if (has_copied || is_demoted) && session.uses_primary_port() {
+            return self.dismiss(index);
+        }
 
         let mut closes = has_copied;
         let error = if has_copied {

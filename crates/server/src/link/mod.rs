@@ -4,8 +4,9 @@
 //! - [`connection`]: one connection to that primary, which ends with an [`error`];
 //! - [`safety_copy`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
-//! - [`group`]: to the other nodes of a synchronous group;
+//! - [`members`]: to the other nodes of a synchronous group;
 //! - [`rejoin`]: to a group's cluster node that has lost its volume;
+//! - [`relay`]: the heartbeats of `primary-port`, to the primary;
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
@@ -21,6 +22,7 @@ pub(crate) mod migrate;
 pub(crate) mod node;
 mod pseudo_client;
 mod rejoin;
+pub(crate) mod relay;
 mod replica;
 pub(crate) mod role;
 mod safety_copy;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
+use ochre_config::Settings;
+use ochre_config::snapshot::ReplicaSettings;
 use ochre_engine::cluster::moves::SILENT;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::AskError;
@@ -85,6 +87,16 @@ pub(super) fn address_of(engine: &Engine, id: &NodeId) -> Result<(String, u16, b
     Ok((host.to_owned(), if has_tls { node.tls_port } else { node.port }, has_tls))
 }
 
+/// The encoded AUTH with the replication credentials; `None` without `masterauth`.
+pub(crate) fn login_command(settings: &Settings) -> Option<Vec<u8>> {
+    let ReplicaSettings { user, password, .. } = &settings.replica;
+    let user = if user.is_empty() { &b"default"[..] } else { user };
+
+    let mut login = Vec::new();
+    push_command(&mut login, &[&b"AUTH"[..], user, password]);
+    (!password.is_empty()).then_some(login)
+}
+
 /// A blocking client of another cluster node.
 pub(super) struct NodeClient {
     pub(super) client: Client,
@@ -110,15 +122,10 @@ impl NodeClient {
         port: u16,
         timeout: Duration,
     ) -> Result<Self, NodeError> {
-        let settings = &engine.settings();
+        let login = login_command(&engine.settings());
         let stream = dial(engine, tls, host, port, timeout).map_err(NodeError::Dial)?;
         let mut client = Self { client: Client::new(stream) };
-        let user = &settings.replica.user;
-        let password = &settings.replica.password;
-        if !password.is_empty() {
-            let user = if user.is_empty() { &b"default"[..] } else { user };
-            let mut login = Vec::new();
-            push_command(&mut login, &[&b"AUTH"[..], user, password]);
+        if let Some(login) = login {
             client.ask(&login, timeout).map_err(|error| NodeError::Login(Box::new(error)))?;
         }
         Ok(client)

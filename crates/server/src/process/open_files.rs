@@ -1,9 +1,10 @@
 //! The limit of open files, and how many clients it allows (`maxclients`).
 //!
-//! Each connection needs a file descriptor. The limit is raised as far as possible, and any
+//! Each connection needs a file descriptor, and a relayed one needs two. The limit is raised as far as possible, and any
 //! shortfall reduces `maxclients`. Excess clients then get an error reply instead of never being
 //! accepted.
 
+use ochre_config::Settings;
 use ochre_engine::state::clients::RESERVED_CLIENTS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -13,9 +14,16 @@ const RESERVED: u64 = 32;
 const LOOPS_WITHIN: u64 = 5;
 
 /// Raises the open file limit for `maxclients` connections. The error is the number that fits.
-pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
+pub(crate) fn allow(settings: &Settings, loops: usize) -> Result<(), u32> {
+    let files_each = if settings.has_primary_port() { 2 } else { 1 };
+    allow_files(u64::from(settings.maxclients) * files_each, loops)
+        .map_err(|most| u32::try_from(most / files_each).unwrap_or(u32::MAX))
+}
+
+/// Raises the limit for so many descriptors of clients. The error is the number that fits.
+fn allow_files(files: u64, loops: usize) -> Result<(), u64> {
     let reserved = reserved(loops);
-    let wanted = u64::from(maxclients) + reserved;
+    let wanted = files + reserved;
     // The reserved connections of a group get descriptors too, if the system has them.
     let ample = wanted + RESERVED_CLIENTS as u64;
     let limit = getrlimit(Resource::Nofile);
@@ -32,7 +40,7 @@ pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
     if reached >= wanted {
         return Ok(());
     }
-    Err(u32::try_from(reached.saturating_sub(reserved)).unwrap_or(u32::MAX))
+    Err(reached.saturating_sub(reserved))
 }
 
 fn reserved(loops: usize) -> u64 {
@@ -45,15 +53,15 @@ mod tests {
 
     #[test]
     fn too_many_clients_are_refused_with_the_number_that_fits() {
-        assert_eq!(allow(1, 1), Ok(()));
+        assert_eq!(allow_files(1, 1), Ok(()));
         let limit = getrlimit(Resource::Nofile);
         match limit.maximum {
             Some(hard) if hard < u64::from(u32::MAX) => {
-                assert_eq!(allow(u32::MAX, 2), Err((hard - 32) as u32));
-                assert_eq!(allow(u32::MAX, 10), Err((hard - 47) as u32));
+                assert_eq!(allow_files(u32::MAX.into(), 2), Err(hard - 32));
+                assert_eq!(allow_files(u32::MAX.into(), 10), Err(hard - 47));
             }
             // The limit on this machine is too high to test a refusal.
-            _ => assert_eq!(allow(u32::MAX, 2), Ok(())),
+            _ => assert_eq!(allow_files(u32::MAX.into(), 2), Ok(())),
         }
     }
 }

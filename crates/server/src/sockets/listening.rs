@@ -1,4 +1,4 @@
-//! The listening sockets, shared by the acceptor and by CONFIG SET `port`, `tls-port` and `bind`.
+//! The listening sockets, shared by the acceptor and by CONFIG SET of a port or of `bind`.
 //!
 //! The acceptor's poll watches them; CONFIG SET runs on any loop and changes the set from there,
 //! through a clone of that poll's registry. A change is atomic: addresses that stay keep their
@@ -60,7 +60,7 @@ impl Early {
         let socket = ochre_os::net::Socket::listen((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG)?;
         let addr = socket.local_addr()?;
         let listener = Listener::Tcp(socket);
-        Ok((Self(vec![(Endpoint::Tcp(addr), listener)]), addr.port()))
+        Ok((Self(vec![(Endpoint::Tcp(addr, Port::Own), listener)]), addr.port()))
     }
 
     fn take(&mut self, endpoint: &Endpoint) -> Option<Listener> {
@@ -87,12 +87,21 @@ struct Open {
     listener: Listener,
 }
 
+/// The server that a client of a port wants to reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Port {
+    /// This node: `port`, `tls-port` and the Unix socket.
+    Own,
+    /// The primary, whichever node that is: `primary-port` and `tls-primary-port`.
+    Primary,
+}
+
 /// An address that the server listens on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Endpoint {
-    Tcp(SocketAddr),
+    Tcp(SocketAddr, Port),
     /// A TCP address for TLS connections.
-    Tls(SocketAddr),
+    Tls(SocketAddr, Port),
     Unix {
         path: PathBuf,
         /// File permissions; 0 for the default.
@@ -111,7 +120,9 @@ impl Endpoint {
 
     fn listen(&self, backlog: u32) -> io::Result<Listener> {
         match self {
-            Self::Tcp(addr) | Self::Tls(addr) => Listener::tcp(addr.ip(), addr.port(), backlog),
+            Self::Tcp(addr, _) | Self::Tls(addr, _) => {
+                Listener::tcp(addr.ip(), addr.port(), backlog)
+            }
             Self::Unix { path, mode, group } => {
                 let id = (!group.is_empty()).then(|| group_id(group)).transpose()?;
                 super::unix_file::check_replaceable(path)?;
@@ -126,7 +137,7 @@ impl Endpoint {
 
     fn addr(&self) -> Option<&SocketAddr> {
         match self {
-            Self::Tcp(addr) | Self::Tls(addr) => Some(addr),
+            Self::Tcp(addr, _) | Self::Tls(addr, _) => Some(addr),
             Self::Unix { .. } => None,
         }
     }
@@ -134,9 +145,16 @@ impl Endpoint {
     /// The listener type as named in INFO and the log.
     fn kind(&self) -> &'static str {
         match self {
-            Self::Tcp(_) => "tcp",
+            Self::Tcp(..) => "tcp",
             Self::Unix { .. } => "unix",
-            Self::Tls(_) => "tls",
+            Self::Tls(..) => "tls",
+        }
+    }
+
+    fn port(&self) -> Port {
+        match self {
+            Self::Tcp(_, port) | Self::Tls(_, port) => *port,
+            Self::Unix { .. } => Port::Own,
         }
     }
 
@@ -187,7 +205,7 @@ impl Listening {
         let wanted = wanted(settings)?;
         let mut state = self.state();
         let stays = |open: &Open| match &open.endpoint {
-            Endpoint::Tcp(_) | Endpoint::Tls(_) => {
+            Endpoint::Tcp(..) | Endpoint::Tls(..) => {
                 wanted.iter().any(|one| one.endpoint == open.endpoint)
             }
             Endpoint::Unix { .. } => true,
@@ -284,30 +302,31 @@ impl Listening {
             Some(listener) => listener,
             None => endpoint.listen(backlog)?,
         };
-        // There are fewer listeners than tokens: `bind` takes at most sixteen addresses, for two ports.
+        // There are fewer listeners than tokens: `bind` takes at most sixteen addresses, for four ports.
         let token = (FIRST_TOKEN..).find(|token| !busy.contains(token)).unwrap_or(FIRST_TOKEN);
         listener.register(registry, Token(token))?;
         Ok(Open { token, endpoint, listener })
     }
 
     /// Accepts one connection. Returns `None` if none is pending or the listener is closed.
-    pub(crate) fn accept(&self, token: usize) -> io::Result<Option<Socket>> {
-        let (socket, is_tls) = {
+    pub(crate) fn accept(&self, token: usize) -> io::Result<Option<(Socket, Port)>> {
+        let (socket, is_tls, port) = {
             let state = self.state();
             let Some(open) = state.open.iter().find(|open| open.token == token) else {
                 return Ok(None);
             };
-            (open.listener.accept()?, matches!(open.endpoint, Endpoint::Tls(_)))
+            let is_tls = matches!(open.endpoint, Endpoint::Tls(..));
+            (open.listener.accept()?, is_tls, open.endpoint.port())
         };
         match socket {
-            Some(Socket::Tcp(stream)) if is_tls => self.tls.accept(stream).map(Some),
-            other => Ok(other),
+            Some(Socket::Tcp(stream)) if is_tls => Ok(Some((self.tls.accept(stream)?, port))),
+            other => Ok(other.map(|socket| (socket, port))),
         }
     }
 
     /// Whether the listener with this token accepts TLS connections.
     pub(crate) fn is_tls(&self, token: usize) -> bool {
-        let is_it = |open: &Open| open.token == token && matches!(open.endpoint, Endpoint::Tls(_));
+        let is_it = |open: &Open| open.token == token && matches!(open.endpoint, Endpoint::Tls(..));
         self.state().open.iter().any(is_it)
     }
 
@@ -318,9 +337,9 @@ impl Listening {
         state.registry = None;
     }
 
-    /// Whether there are no listeners.
+    /// Whether no listener leads to this node itself.
     pub(crate) fn is_empty(&self) -> bool {
-        self.state().open.is_empty()
+        self.state().open.iter().all(|open| open.endpoint.port() != Port::Own)
     }
 
     /// The TCP port in use, or the TLS port if there is no plain one.
@@ -329,10 +348,11 @@ impl Listening {
         if state.port == 0 { state.tls_port } else { state.port }
     }
 
-    /// The distinct listener types in use.
+    /// The distinct types of the listeners that lead to this node itself.
     pub(crate) fn kinds(&self) -> Vec<&'static str> {
         let state = self.state();
-        let is_there = |kind: &&str| state.open.iter().any(|open| open.endpoint.kind() == *kind);
+        let own = || state.open.iter().filter(|open| open.endpoint.port() == Port::Own);
+        let is_there = |kind: &&str| own().any(|open| open.endpoint.kind() == *kind);
         ["tcp", "unix", "tls"].into_iter().filter(is_there).collect()
     }
 
@@ -365,14 +385,18 @@ struct Wanted<'a> {
 }
 
 /// Constructor of a TCP or TLS `Endpoint`.
-type AsEndpoint = fn(SocketAddr) -> Endpoint;
+type AsEndpoint = fn(SocketAddr, Port) -> Endpoint;
 
 /// The configured addresses, deduplicated.
 fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
     let mut wanted: Vec<Wanted<'_>> = Vec::new();
-    let kinds: [AsEndpoint; 2] = [Endpoint::Tcp, Endpoint::Tls];
-    let ports = [settings.port, settings.tls.port].into_iter().zip(kinds);
-    for (port, endpoint) in ports.filter(|(port, _)| *port != 0) {
+    let ports: [(u16, AsEndpoint, Port); 4] = [
+        (settings.port, Endpoint::Tcp, Port::Own),
+        (settings.tls.port, Endpoint::Tls, Port::Own),
+        (settings.primary_port, Endpoint::Tcp, Port::Primary),
+        (settings.tls.primary_port, Endpoint::Tls, Port::Primary),
+    ];
+    for (port, endpoint, leads_to) in ports.into_iter().filter(|(port, ..)| *port != 0) {
         for word in &settings.bind {
             let Some(addr) = BindAddr::resolve(word) else {
                 crate::process::log::warning(&format!(
@@ -384,7 +408,7 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
                 }
                 continue;
             };
-            let endpoint = endpoint(SocketAddr::new(addr.ip, port));
+            let endpoint = endpoint(SocketAddr::new(addr.ip, port), leads_to);
             if !wanted.iter().any(|other| other.endpoint == endpoint) {
                 wanted.push(Wanted { word, optional: addr.optional, endpoint, port });
             }

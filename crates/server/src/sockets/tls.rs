@@ -69,7 +69,7 @@ struct Wanted {
 
 fn wanted(settings: &TlsSettings) -> Wanted {
     Wanted {
-        acceptor: settings.port != 0 || settings.console,
+        acceptor: settings.port != 0 || settings.primary_port != 0 || settings.console,
         connector: settings.replication || settings.cluster,
     }
 }

@@ -29,6 +29,12 @@ use crate::web::port::PortError;
 /// The actions by name, in the order in which they run. Each runs once, however many changed directives name it.
 const ACTIONS: &[(&str, Action)] = &[
     ("check-group", Fallible(check_group)),
+    (
+        "check-primary-port",
+        Fallible(|change| {
+            check_primary_port(change.engine, change.settings).map(|()| Undo::RunAgain)
+        }),
+    ),
     ("open-files", Fallible(allow_open_files)),
     // TLS comes before the ports, so that their first clients can use it.
     ("tls", Fallible(load_tls)),
@@ -100,6 +106,18 @@ pub(super) enum Cause {
     SlotsMove,
     #[error("set it to 0 first, and wait until INFO shows no sync_state")]
     GroupIsOn,
+    #[error(
+        "primary-port cannot be used by a sentinel or in a cluster. Remove it, and tls-primary-port"
+    )]
+    PrimaryPortInOtherMode,
+    #[error(
+        "primary-port and tls-primary-port each need a number that no other port of the node has"
+    )]
+    PrimaryPortTaken,
+    #[error(
+        "tls-primary-port needs tls-replication yes, or a replica would pass its clients on in clear text"
+    )]
+    PrimaryPortInClearText,
     #[error("{}", reason(.0))]
     Directory(io::Error),
     #[error(
@@ -107,6 +125,11 @@ pub(super) enum Cause {
          {most}"
     )]
     OpenFiles { most: u32 },
+    #[error(
+        "a relayed client needs two open files, and the system allows too few. Set maxclients to \
+         {most}, or raise 'ulimit -n'"
+    )]
+    OpenFilesForRelays { most: u32 },
     #[error("Unable to update TLS configuration. Check server logs.")]
     Tls,
     #[error("Failed to set current oom_score_adj. Check server logs.")]
@@ -236,10 +259,33 @@ fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Ca
     if moves_slots { Err(Cause::SlotsMove) } else { Ok(Undo::RunAgain) }
 }
 
+/// Refuses a `primary-port` or `tls-primary-port` that cannot work with the other settings.
+pub(super) fn check_primary_port(engine: &Engine, settings: &Settings) -> Result<(), Cause> {
+    let ports =
+        [settings.primary_port, settings.tls.primary_port, settings.port, settings.tls.port];
+    let is_taken = |at: usize| ports[at] != 0 && ports[at + 1..].contains(&ports[at]);
+
+    if settings.has_primary_port() && (settings.cluster.enabled || engine.is_sentinel()) {
+        return Err(Cause::PrimaryPortInOtherMode);
+    }
+    if is_taken(0) || is_taken(1) {
+        return Err(Cause::PrimaryPortTaken);
+    }
+    if settings.tls.primary_port != 0 && !settings.tls.replication {
+        return Err(Cause::PrimaryPortInClearText);
+    }
+    Ok(())
+}
+
 fn allow_open_files(&Change { process, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
     if instance::owns_process() {
-        open_files::allow(settings.maxclients, process.loops)
-            .map_err(|most| Cause::OpenFiles { most })?;
+        open_files::allow(settings, process.loops).map_err(|most| {
+            if settings.has_primary_port() {
+                Cause::OpenFilesForRelays { most }
+            } else {
+                Cause::OpenFiles { most }
+            }
+        })?;
     }
     Ok(Undo::RunAgain)
 }

@@ -34,6 +34,7 @@ use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::{allocator, instance, log, log_banner, reason, signals, temporary, usage};
 use crate::sentinel::{self, Watcher};
+use crate::sockets::lingering::Lingering;
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
 use crate::sockets::unix_file::SocketFile;
@@ -98,6 +99,7 @@ pub(crate) fn assemble(
     }
 
     let shared: &'static Shared = Box::leak(Box::new(Shared {
+        lingering: Lingering::default(),
         clock: Clock::new(),
         // Loop 0 accepts.
         listening: Listening::new(polls[0].registry().try_clone()?),
@@ -217,6 +219,7 @@ pub(crate) fn start(
 pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
     shared.aof.close();
     shared.listening.close();
+    shared.lingering.limit(0);
     for inbox in &shared.inboxes {
         inbox.clear();
     }
@@ -263,6 +266,8 @@ impl Running {
     }
 
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {
+        super::actions::check_primary_port(self.engine, settings)?;
+
         let listening = &self.shared.listening;
         let port = if settings.port == 0 { settings.tls.port } else { settings.port };
         let mode = if settings.cluster.enabled { "cluster" } else { self.engine.mode() };

@@ -119,7 +119,9 @@ fn first_lines(bare: bool) {
 /// Reduces `maxclients` to fit the open file limit.
 fn fit_clients(config: &mut Config, settings: Settings) -> Settings {
     let wanted = settings.maxclients;
-    let Err(most) = open_files::allow(wanted, settings.io_threads.max(1)) else { return settings };
+    let Err(most) = open_files::allow(&settings, settings.io_threads.max(1)) else {
+        return settings;
+    };
     log::warning(&format!(
         "You requested maxclients of {wanted}, which needs more open files than the system allows: \
          maxclients has been reduced to {most}. If you need higher maxclients increase 'ulimit -n'."

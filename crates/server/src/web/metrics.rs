@@ -1,4 +1,4 @@
-//! `/metrics` for Prometheus, and the probes `/livez` and `/readyz`. None of them needs a login.
+//! `/metrics` for Prometheus, and the probes `/livez`, `/readyz` and `/primaryz`. None of them needs a login.
 
 use std::fmt::Display;
 
@@ -25,6 +25,7 @@ impl Site for Metrics {
             }
             "/livez" => probe(report::liveness(self.0)),
             "/readyz" => probe(report::readiness(self.0)),
+            "/primaryz" => probe(report::primacy(self.0)),
             "/metrics" => {
                 let is_open = request
                     .header("accept")
@@ -36,7 +37,7 @@ impl Site for Metrics {
                     report::scrape(self.0, format).into_bytes(),
                 )
             }
-            _ => Response::text(404, "This port has /metrics, /livez and /readyz."),
+            _ => Response::text(404, "This port has /metrics, /livez, /readyz and /primaryz."),
         };
         Answer::Whole(response.for_method(request.method))
     }

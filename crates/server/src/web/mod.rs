@@ -2,7 +2,7 @@
 //!
 //! - [`port`]: the listening sockets and the thread;
 //! - [`exchange`]: one request and its response;
-//! - [`metrics`]: `/metrics`, `/livez` and `/readyz`;
+//! - [`metrics`]: `/metrics` and the probes;
 //! - [`console`]: the console's files, logins and commands.
 
 pub(crate) mod console;

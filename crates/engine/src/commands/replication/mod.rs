@@ -1,15 +1,16 @@
 //! Replication commands, for replicas and for operators.
 //!
 //! - `primary`: SYNC, PSYNC, REPLCONF, WAIT, WAITAOF;
-//! - `group`: their parts for synchronous replication;
+//! - `votes`: their parts for synchronous replication;
 //! - `replica`: REPLICAOF, ROLE;
-//! - `failover` is the command of that name.
+//! - `failover` and `relay` are the commands of those names.
 //!
 //! Source: the published description of the replication protocol, and redis-server 7.0.15 in both
 //! roles.
 
 mod failover;
 mod primary;
+mod relay;
 mod replica;
 pub(super) mod votes;
 
@@ -21,6 +22,12 @@ use crate::context::SessionFn;
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 const SYNCS: Flags = ADMIN.union(Flags::NO_ASYNC_LOADING).union(Flags::NO_MULTI);
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE);
+/// No state of the server may delay a relay's heartbeat, or the relay would give its clients up.
+const RELAYS: Flags = ADMIN
+    .union(ANYWHERE)
+    .union(Flags::NO_MULTI)
+    .union(Flags::ALLOW_BUSY)
+    .union(Flags::ALLOW_PAUSED);
 const FOLLOWS: Flags = ADMIN
     .union(Flags::STALE)
     .union(Flags::NO_ASYNC_LOADING)
@@ -85,6 +92,16 @@ pub const COMMANDS: &[SessionRow] = &[
     )
     .with(Flags::IN_STREAM)
     .special(Special::Replconf),
+    row(
+        "relay",
+        -2,
+        RELAYS,
+        relay::relay,
+        "",
+        "Introduces a client of a replica's primary-port to the primary. For internal use.",
+        "run-id [CLIENT addr laddr [TLS certificate]]",
+    )
+    .cluster_error("ERR RELAY not allowed in cluster mode."),
     waits(
         "wait",
         3,

@@ -11,7 +11,7 @@ use ochre_config::{Compat, Settings};
 use ochre_script::wording;
 
 use super::{Request, Stop, Verdict, migration};
-use crate::actions::acl;
+use crate::actions::{acl, primary_port};
 use crate::cluster::route;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -91,6 +91,20 @@ fn unknown_command(compat: Compat, args: &[&[u8]]) -> ReplyError {
 
 pub(super) fn killed(_: &mut Context<'_>, _: &Request<'_>) -> Verdict {
     Err(Stop::Close)
+}
+
+/// Stops a client of `primary-port` while this server does not serve that port.
+pub(super) fn no_primary(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let settings = &cx.runtime().settings;
+    let now_ms = cx.worker.now.steady_ms;
+    if primary_port::must_dismiss(cx.engine, settings, now_ms) {
+        return Err(Stop::Close);
+    }
+
+    // After an aborted FAILOVER, the worker may not have seen the new role yet.
+    let has_obstacle = primary_port::obstacle_to_commands(cx.engine, settings, now_ms).is_some();
+    let must_wait = cx.worker.follows || (has_obstacle && !is_rescue(cx, request));
+    if must_wait { Err(Stop::Wait(&wait::PRIMARY)) } else { Ok(()) }
 }
 
 pub(super) fn unread_output(cx: &mut Context<'_>, _: &Request<'_>) -> Verdict {

@@ -53,6 +53,7 @@ const RULES: &[Rule] = &[
     //   check                      applies to              armed while
     rule(checks::killed,            CLIENT,                 is_killed),
     rule(sync::unproven,            CLIENT,                 |cx| cx.session.info.has_flag(FLAG_UNPROVEN)),
+    rule(checks::no_primary,        CLIENT,                 |cx| cx.session.uses_primary_port() && may_lack_primary(cx)),
     rule(checks::unread_output,     CLIENT,                 |cx| !cx.session.access.authenticated),
     form(checks::arity,             CLIENT | STREAM),
     form(checks::not_replicable,    STREAM),
@@ -92,6 +93,18 @@ const RULES: &[Rule] = &[
 fn is_killed(cx: &Context<'_>) -> bool {
     // `acl::refresh` sets the first flag if the user was deleted.
     cx.session.close_after_reply || cx.session.info.is_killed.load(Ordering::Acquire)
+}
+
+/// Whether this server may have stopped serving `primary-port`. The rule `majority` covers a lost lease.
+#[inline(never)]
+fn may_lack_primary(cx: &Context<'_>) -> bool {
+    let engine = cx.engine;
+    let is_followed =
+        engine.replicas.count() > 0 && engine.primary_port.is_followed.load(Ordering::Relaxed);
+
+    cx.worker.follows
+        || is_yielding(engine, cx.worker.now.steady_ms)
+        || !(cx.worker.is_in_group() || is_followed)
 }
 
 fn is_paused(cx: &Context<'_>) -> bool {

@@ -15,15 +15,13 @@ use super::checks::{any_command, may_write, refuse_if};
 use super::{Request, Stop, Verdict};
 use crate::actions::group;
 use crate::context::Context;
-use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN};
+use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN, SENTINEL_PREFIX};
 use crate::state::group::view::GroupView;
 use crate::state::registry::{Row, Run};
 use crate::state::wait;
 
 /// The uncommitted log above which writers wait, in bytes. A smaller backlog lowers it.
 const UNCOMMITTED_MAX: u64 = 1 << 20;
-/// The beginning of the name that a sentinel gives its connections.
-const SENTINEL_PREFIX: &str = "sentinel-";
 
 /// Whether a command can read or change keys or functions.
 #[inline]
@@ -101,7 +99,7 @@ pub(super) fn unproven(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let is_member =
         session.info.has_flag(FLAG_GROUP_LINK) || session.replconf_options.group_status.is_some();
     let may_fail_over = session.access.user().is_some_and(|user| user.may_change_primary());
-    if is_member || (is_sentinel(cx) && may_fail_over) {
+    if is_member || (cx.session.info.is_sentinel() && may_fail_over) {
         session.info.set_flag(FLAG_UNPROVEN, false);
         return Ok(());
     }
@@ -115,10 +113,6 @@ pub(super) fn unproven(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
                 .is_some_and(|name| name.starts_with(SENTINEL_PREFIX.as_bytes())));
     cx.session.close_after_reply |= !is_greeting;
     refuse_if(!is_greeting, "ERR max number of clients reached")
-}
-
-fn is_sentinel(cx: &Context<'_>) -> bool {
-    cx.session.info.names().name.starts_with(SENTINEL_PREFIX)
 }
 
 pub(super) fn majority(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -181,7 +175,7 @@ fn other_command(cx: &mut Context<'_>, row: &Row) -> Verdict {
     }
     let looks_down = row.spec.special == Special::Ping
         && !cx.worker.has_lease()
-        && is_sentinel(cx)
+        && cx.session.info.is_sentinel()
         && group::with(cx.engine, |machine| machine.is_cut_off());
     refuse_if(looks_down, "NOSYNCREPLICAS No majority of its group answers this primary.")
 }

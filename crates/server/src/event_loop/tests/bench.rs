@@ -27,11 +27,12 @@ use ochre_resp::push_command;
 use ochre_testkit::line::{show, words};
 use ochre_testkit::scenario::Target;
 
-use crate::event_loop::accept::Arrival;
+use crate::event_loop::accept::{Arrival, Origin};
 use crate::event_loop::{EVENTS, EventLoop, Shared};
 use crate::process::configuration::Disk;
 use crate::process::instance::{self, Instance};
 use crate::process::supervise::Manager;
+use crate::sockets::listening::Port;
 use crate::start::running::{self, Parts};
 use crate::testing::{STOP, Stop};
 
@@ -265,7 +266,8 @@ impl Bench {
             end.set_nonblocking(true).unwrap();
         }
         let theirs = Socket::Unix(Arc::new(theirs.into()));
-        self.shared.inboxes[event_loop].hand_over(Arrival { socket: theirs, guest: None });
+        self.shared.inboxes[event_loop]
+            .hand_over(Arrival { socket: theirs, origin: Origin::Listener(Port::Own) });
         self.clients.insert(name.to_owned(), Client { socket, input: Vec::new() });
         self.connected += 1;
     }

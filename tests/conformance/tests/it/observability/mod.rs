@@ -30,8 +30,8 @@ fn findings(client: &mut Client) -> String {
 
 /// An HTTP response.
 #[derive(Debug)]
-struct Response {
-    status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     head: String,
     body: String,
 }
@@ -58,6 +58,6 @@ fn exchange(port: u16, request: &[u8]) -> Response {
     response(stream)
 }
 
-fn get(port: u16, path: &str) -> Response {
+pub(crate) fn get(port: u16, path: &str) -> Response {
     exchange(port, format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
 }

@@ -10,6 +10,7 @@ mod link_cuts;
 mod parallel;
 mod pressure;
 mod primary;
+mod primary_port;
 mod propagation;
 pub(crate) mod relay;
 pub(crate) mod replay;
