@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_os::platform;
-use ochre_simulator::plan::{Topology, is_synchronous};
+use ochre_simulator::plan::{Topology, has_primary_port, is_synchronous};
 use ochre_simulator::planted::{self, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
@@ -29,6 +29,7 @@ struct Options {
     minutes: Option<f64>,
     topology: Option<String>,
     only_groups: bool,
+    only_relays: bool,
     on_kubernetes: bool,
     runs_twice: bool,
     keeps_going: bool,
@@ -48,6 +49,7 @@ fn parse() -> Result<Options> {
             Long("minutes") => options.minutes = Some(parser.value()?.parse()?),
             Long("topology") => options.topology = Some(parser.value()?.string()?),
             Long("sync") => options.only_groups = true,
+            Long("primary-port") => options.only_relays = true,
             Long("kubernetes") => options.on_kubernetes = true,
             Long("twice") => options.runs_twice = true,
             Long("keep-going") => options.keeps_going = true,
@@ -85,6 +87,7 @@ impl Options {
         self.planted.is_none_or(has_fault)
             && (has_electors || !self.on_kubernetes)
             && (is_synchronous(seed) || !self.only_groups)
+            && (has_primary_port(seed) || !self.only_relays)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }
 }

@@ -50,6 +50,11 @@ pub fn is_synchronous(seed: u64) -> bool {
     seed / 10 % 3 == 2 && Topology::of(seed) != Topology::Single
 }
 
+/// Whether the servers of a seed have `primary-port`.
+pub fn has_primary_port(seed: u64) -> bool {
+    seed % 23 >= 16 && matches!(Topology::of(seed), Topology::Replicas | Topology::Sentinel)
+}
+
 /// The files that a server keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Persistence {
@@ -271,10 +276,11 @@ impl Plan {
         add(&format!("requirepass {PASSWORD}"));
         // These are the rights that Valkey documents for a replica.
         let for_queries = if crate::search::is_in(self) { " +cluster|part" } else { "" };
-        let for_relays = if primary_port::is_in(self) { " +relay" } else { "" };
+        let for_relays = if has_primary_port(self.system.seed) { " +relay" } else { "" };
         add(&format!("user replica on >copy +psync +replconf +ping{for_queries}{for_relays}"));
-        if primary_port::is_in(self) {
-            add(&format!("primary-port {}", primary_port::PORT));
+        if has_primary_port(self.system.seed) {
+            // With more clients, the history would depend on this machine's limit of open files.
+            add(&format!("primary-port {}\nmaxclients 400", primary_port::PORT));
         }
         // The source of an atomic slot migration logs in as this user too, and needs more.
         if self.orders.contains(&Order::MoveSlot) {

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use ochre_os::thread;
@@ -13,19 +14,16 @@ use ochre_os::thread;
 use crate::client::{Client, field};
 use crate::dice::Dice;
 use crate::journals::JOURNALS;
-use crate::millis;
-use crate::plan::{PASSWORD, Plan, Topology};
+use crate::plan::PASSWORD;
 use crate::run::Run;
 use crate::workload::{self, Connection};
 use crate::world::{NodeId, address, life_of};
+use crate::{millis, seconds};
 
 /// The `primary-port` of every server.
 pub(crate) const PORT: u16 = 6380;
-
-/// Whether the servers of a plan have the port.
-pub(crate) fn is_in(plan: &Plan) -> bool {
-    matches!(plan.topology, Topology::Replicas | Topology::Sentinel) && plan.system.seed % 23 >= 16
-}
+/// A new connection through a distant replica takes three round trips.
+const TIMEOUT: Duration = seconds(4);
 
 /// Works until the run is no longer busy.
 pub(crate) fn work(run: &'static Run, dice: &mut Dice) {
@@ -52,7 +50,7 @@ pub(crate) fn work(run: &'static Run, dice: &mut Dice) {
 /// Connects to the port of a node, and finds out which process answers.
 fn connect(via: NodeId) -> Result<Connection> {
     let address = (address(via).ip(), PORT).into();
-    let mut client = Client::connect_to(address, workload::TIMEOUT)?;
+    let mut client = Client::connect_to(address, TIMEOUT)?;
     let info = client.call(&format!("AUTH {PASSWORD}\nINFO server"))?;
 
     let process = field(&info, "process_id").and_then(|id| id.parse().ok());

@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::dice::Dice;
 use crate::faults::{self, Restart};
 use crate::history::{LifeId, Line, Role};
-use crate::plan::{PASSWORD, Plan};
+use crate::plan::{PASSWORD, Plan, has_primary_port};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
 use crate::{
@@ -126,7 +126,7 @@ impl Run {
         }
         spawn(|| faults::supervise(self));
         let mut clients = Vec::from([(); CLIENTS].map(|()| self.spawn(dice, workload::work)));
-        if primary_port::is_in(&self.plan) {
+        if has_primary_port(self.plan.system.seed) {
             clients.extend([(); CLIENTS].map(|()| self.spawn(dice, primary_port::work)));
         }
         thread::sleep(millis(500));
@@ -153,7 +153,7 @@ impl Run {
         self.retry(seconds(1), || {
             recover()?;
             workload::write_everywhere(self, &[], dice)?;
-            if primary_port::is_in(&self.plan) {
+            if has_primary_port(self.plan.system.seed) {
                 primary_port::check(self)?;
             }
             thread::sleep(millis(300).max(5 * self.plan.distance));

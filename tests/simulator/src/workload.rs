@@ -21,7 +21,7 @@ use crate::plan::PASSWORD;
 use crate::run::Run;
 use crate::world::{NodeId, node_at};
 
-pub(crate) const TIMEOUT: Duration = millis(1500);
+const TIMEOUT: Duration = millis(1500);
 
 /// The ways to append. `@` stands for the journal's name, and `$` for the entry.
 const APPENDS: &[&str] = &[

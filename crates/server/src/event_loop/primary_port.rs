@@ -213,7 +213,7 @@ impl EventLoop {
                     let is_lost =
                         !upstream.as_ref().is_some_and(|it| Arc::ptr_eq(it, &relay.upstream));
                     match relay.waits_until() {
-                        Some(until_ms) if is_lost || now_ms >= until_ms => {
+                        Some(until_ms) if is_lost || relay.has_timed_out(now_ms) => {
                             self.await_primary(index, until_ms);
                             self.follow_route(index, &route, until_ms);
                         }

@@ -38,6 +38,8 @@ const CHUNK: usize = 16 << 10;
 const READS_MAX: usize = 16;
 /// The time for which a draining relay waits for the primary's next byte.
 pub(super) const DRAIN_MS: Millis = 2000;
+/// The least time that an introduction gets. It takes several round trips, and `sync-timeout` may be short.
+const INTRODUCTION_MS: Millis = 2000;
 
 /// The connection to the primary for one client, and the bytes in between.
 #[derive(Debug)]
@@ -56,6 +58,7 @@ enum Stage {
     /// So many of the relay's own commands are unanswered. The client's wait ends at `until_ms`.
     Introducing {
         awaited: usize,
+        began_ms: SteadyTime,
         until_ms: SteadyTime,
     },
     Open,
@@ -110,7 +113,8 @@ impl Relay {
         primary.prepare(settings.tcp_keepalive_s)?;
 
         let login = login_command(settings);
-        let stage = Stage::Introducing { awaited: 1 + usize::from(login.is_some()), until_ms };
+        let awaited = 1 + usize::from(login.is_some());
+        let stage = Stage::Introducing { awaited, began_ms: engine.host.now().steady_ms, until_ms };
         let mut requests = Pipe { pending: login.unwrap_or_default(), ..Pipe::default() };
         push_introduction(&mut requests.pending, &engine.primary_port.run_id, client)?;
 
@@ -121,6 +125,12 @@ impl Relay {
     /// The end of the client's wait, while the primary has not accepted it.
     pub(super) fn waits_until(&self) -> Option<SteadyTime> {
         if let Stage::Introducing { until_ms, .. } = self.stage { Some(until_ms) } else { None }
+    }
+
+    /// Whether the introduction has taken too long.
+    pub(super) fn has_timed_out(&self, now_ms: SteadyTime) -> bool {
+        let Stage::Introducing { began_ms, until_ms, .. } = self.stage else { return false };
+        now_ms >= until_ms.max(began_ms + INTRODUCTION_MS)
     }
 
     /// Moves the bytes that the sockets are ready for.

@@ -29,12 +29,7 @@ use crate::web::port::PortError;
 /// The actions by name, in the order in which they run. Each runs once, however many changed directives name it.
 const ACTIONS: &[(&str, Action)] = &[
     ("check-group", Fallible(check_group)),
-    (
-        "check-primary-port",
-        Fallible(|change| {
-            check_primary_port(change.engine, change.settings).map(|()| Undo::RunAgain)
-        }),
-    ),
+    ("check-primary-port", Fallible(check_primary_port)),
     ("open-files", Fallible(allow_open_files)),
     // TLS comes before the ports, so that their first clients can use it.
     ("tls", Fallible(load_tls)),
@@ -259,8 +254,12 @@ fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Ca
     if moves_slots { Err(Cause::SlotsMove) } else { Ok(Undo::RunAgain) }
 }
 
+fn check_primary_port(change: &Change<'_>) -> Result<Undo, Cause> {
+    validate_primary_port(change.engine, change.settings).map(|()| Undo::RunAgain)
+}
+
 /// Refuses a `primary-port` or `tls-primary-port` that cannot work with the other settings.
-pub(super) fn check_primary_port(engine: &Engine, settings: &Settings) -> Result<(), Cause> {
+pub(super) fn validate_primary_port(engine: &Engine, settings: &Settings) -> Result<(), Cause> {
     let ports =
         [settings.primary_port, settings.tls.primary_port, settings.port, settings.tls.port];
     let is_taken = |at: usize| ports[at] != 0 && ports[at + 1..].contains(&ports[at]);

@@ -16,6 +16,7 @@ mod sync;
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::plant;
 use ochre_command::ReplyError;
 use ochre_keyspace::admission::{Obstacle, Refusal};
 
@@ -98,6 +99,7 @@ fn is_killed(cx: &Context<'_>) -> bool {
 /// Whether this server may have stopped serving `primary-port`. The rule `majority` covers a lost lease.
 #[inline(never)]
 fn may_lack_primary(cx: &Context<'_>) -> bool {
+    plant!(RunOnReplica, return false);
     let engine = cx.engine;
     let is_followed =
         engine.replicas.count() > 0 && engine.primary_port.is_followed.load(Ordering::Relaxed);
