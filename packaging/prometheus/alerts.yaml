@@ -87,7 +87,7 @@ groups:
         for: 0m
         labels: {severity: *severity}
         annotations:
-          summary: '{{ $labels.instance }} reaches no primary for the clients of its primary-port'
+          summary: '{{ $labels.instance }} has a primary-port that leads to no primary, or that a sentinel monitors'
           description: *next
       - alert: OchreReplication
         expr: ochre_finding_level{rule="replication"} > 0

@@ -486,6 +486,8 @@ export const zh = {
   '{0} Only ochre-cli --restart-group helps if most members are lost for good.':
     '{0} 如果过半节点已无法恢复，只能使用 ochre-cli --restart-group。',
   'The clients of primary-port have reached no primary for {0}': 'primary-port 的客户端已有 {0} 连不上主节点',
+  'A sentinel monitors primary-port': '有哨兵在监控 primary-port',
+  'Let it monitor port instead, or this node cannot rejoin after a failover.': '请让它监控节点的 port，否则故障转移后本节点无法重新加入。',
   'The reason: {0}': '原因：{0}',
   '{0} crashes at once would stop the group for good': '{0} 个成员同时崩溃会使同步组永久停止',
   'Set appendonly yes and appendfsync always on all members.': '请在所有成员上设置 appendonly yes 和 appendfsync always。',

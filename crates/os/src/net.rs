@@ -189,6 +189,12 @@ impl Socket {
         self.call(|socket| socket.set_tcp_nodelay(on), |_| ())
     }
 
+    /// Makes the close reset the connection. The peer learns that at once, while an orderly end would
+    /// wait behind the unsent bytes. A simulated end never waits.
+    pub fn reset_on_close(&self) -> io::Result<()> {
+        self.call(|socket| socket.set_linger(Some(Duration::ZERO)), |_| ())
+    }
+
     /// Enables TCP keepalive. After `idle` without traffic, three probes are sent over another
     /// `idle`, as in Redis.
     pub fn set_keepalive(&self, idle: Duration) -> io::Result<()> {

@@ -57,7 +57,10 @@ impl Obstacle {
             Self::Replica => "The node is a replica.",
             Self::Yielding => "The primary has restarted without data, and waits for a failover.",
             Self::NoMajority => "No majority of its group follows the primary.",
-            Self::NoReplica => "No replica follows the primary, so it may have been replaced.",
+            Self::NoReplica => {
+                "No replica follows the primary, so it does not serve primary-port. Start one whose \
+                 replicaof names the primary's port, not its primary-port."
+            }
             Self::Loading => "The primary is loading its data.",
             Self::Leaving => "The primary is handing over, or shutting down.",
         }
@@ -65,7 +68,7 @@ impl Obstacle {
 }
 
 /// The silence after which a primary and a relay give each other up, in milliseconds.
-pub fn silence_ms(settings: &Settings) -> Millis {
+fn silence_ms(settings: &Settings) -> Millis {
     settings.sync_timeout_ms.max(SILENCE_MIN_MS)
 }
 
@@ -138,8 +141,7 @@ pub(crate) fn obstacle_to_commands(
 fn is_followed(engine: &Engine, since_ms: SteadyTime) -> bool {
     // A replica acknowledges nothing while it applies a slow write, but its relay's heartbeats go on.
     let is_alive = |replica: &Replica| {
-        !replica.online.load(Relaxed)
-            || replica.is_good(since_ms)
+        replica.acknowledged_ms.load(Relaxed) >= since_ms
             || engine.primary_port.has_heard_since(since_ms)
     };
 

@@ -19,7 +19,7 @@ use crate::actions::survey::{Reach, survey};
 use crate::actions::{group, restart};
 use crate::engine::{Engine, LogKind};
 use crate::maintenance::prefixes;
-use crate::state::clients::{ClientInfo, FLAG_PUBSUB, FLAG_REPLICA};
+use crate::state::clients::{ClientInfo, FLAG_PRIMARY_PORT, FLAG_PUBSUB, FLAG_REPLICA};
 use crate::state::primary_link::LinkState;
 use crate::state::slot_migration::Side;
 use crate::state::tracking::TableSize;
@@ -118,6 +118,11 @@ fn replication(server: &Observed, out: &mut Report) {
         HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(SteadyTime::MIN) > 0),
         MASTER_FAILED_SYNCS: server.engine.primary_link.view().failed_syncs,
     );
+    if server.engine.primary_port.is_used() {
+        let clients = server.engine.clients.all();
+        let strays = clients.iter().filter(|it| it.has_flag(FLAG_PRIMARY_PORT) && it.is_sentinel());
+        fields!(out, PRIMARY_PORT_SENTINELS: strays.count());
+    }
     if let Some(copy) = &*server.engine.history.set_aside.lock() {
         fields!(out, SET_ASIDE_KEYS: copy.keys);
     }
@@ -279,7 +284,9 @@ pub enum Unhealthy {
     ClusterDown,
     /// The node does not count towards the majority of its group yet.
     NoMember,
-    /// This node does not serve `primary-port`, or reaches no primary that does.
+    /// The clients of `primary-port` reach no primary through this node.
+    NoRoute,
+    /// This node does not serve `primary-port` itself.
     NoPrimary(Obstacle),
     /// This node has no `primary-port`.
     NoPrimaryPort,
@@ -302,6 +309,7 @@ impl std::fmt::Display for Unhealthy {
                 f.write_str("the node does not count towards its group's majority yet")
             }
             Self::ClusterDown => f.write_str("the cluster is down"),
+            Self::NoRoute => f.write_str("primary-port leads to no primary: see INFO replication"),
             Self::NoPrimary(obstacle) => f.write_str(obstacle.text()),
             Self::NoPrimaryPort => f.write_str("primary-port is not set"),
         }
@@ -357,10 +365,10 @@ pub fn readiness(engine: &Engine) -> Result<(), Unhealthy> {
     let settings = &engine.settings();
     let now_ms = engine.host.now().steady_ms;
     if settings.has_primary_port()
-        && let Route::Nowhere(obstacle) = route(engine, settings, now_ms)
+        && matches!(route(engine, settings, now_ms), Route::Nowhere(_))
         && now_ms - engine.primary_port.routed_at.load(Relaxed) > settings.sync_timeout_ms
     {
-        return Err(Unhealthy::NoPrimary(obstacle));
+        return Err(Unhealthy::NoRoute);
     }
     Ok(())
 }

@@ -434,13 +434,22 @@ fn volatile_group(evidence: &Evidence<'_>) -> Option<Advice> {
 fn primary_port(evidence: &Evidence<'_>) -> Option<Advice> {
     let seconds = evidence.report.number(Field::PRIMARY_PORT_WAIT_SECONDS);
     if seconds < 5.0 {
-        return None;
+        return sentinel_on_primary_port(evidence);
     }
 
     let title =
         phrase!("The clients of primary-port have reached no primary for {0}", duration(seconds));
     let detail = phrase!("The reason: {0}", evidence.report.text(Field::PRIMARY_PORT_WAIT_REASON));
     Some(Advice::new(Action, title, detail, "nodes".into()))
+}
+
+/// Reports a sentinel that knows a node by its `primary-port`. It could not demote that node later.
+fn sentinel_on_primary_port(evidence: &Evidence<'_>) -> Option<Advice> {
+    let title = phrase!("A sentinel monitors primary-port");
+    let detail =
+        phrase!("Let it monitor port instead, or this node cannot rejoin after a failover.");
+    let has_any = evidence.report.number(Field::PRIMARY_PORT_SENTINELS) > 0.0;
+    has_any.then(|| Advice::new(Action, title, detail, "nodes".into()))
 }
 
 /// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.

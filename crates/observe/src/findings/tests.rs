@@ -175,6 +175,8 @@ fn a_group_is_reported_unless_it_is_whole() {
 fn a_primary_port_without_a_primary_is_reported_after_five_seconds() {
     assert_eq!(with_fields!(PRIMARY_PORT_WAIT_SECONDS: 4), "");
     assert!(with_fields!(PRIMARY_PORT_WAIT_SECONDS: 5).contains("no primary for 5 s"));
+    assert_eq!(with_fields!(PRIMARY_PORT_SENTINELS: 0), "");
+    assert_eq!(with_fields!(PRIMARY_PORT_SENTINELS: 1), "A sentinel monitors primary-port");
 }
 
 #[test]

@@ -301,6 +301,7 @@ names! {
         PAUSED_TIMEOUT_MILLISECONDS = "paused_timeout_milliseconds",
         PENDING_OUTPUT_BYTES = "pending_output_bytes",
         PRIMARY_PORT_RELAYED_CLIENTS = "primary_port_relayed_clients",
+        PRIMARY_PORT_SENTINELS = "primary_port_sentinels",
         PRIMARY_PORT_STATE = "primary_port_state",
         PRIMARY_PORT_WAIT_REASON = "primary_port_wait_reason",
         PRIMARY_PORT_WAIT_SECONDS = "primary_port_wait_seconds",

@@ -575,6 +575,7 @@ impl EventLoop {
         let runs_commands = match &mut connection.phase {
             Phase::Commands => true,
             Phase::Handshake { .. } => self.drive_handshake(index),
+            Phase::Waiting { .. } if connection.hung_up => return self.close(index),
             Phase::Waiting { .. } => false,
             Phase::Relayed(relay) => {
                 relay.requests.note_readable(connection.hung_up);

@@ -36,6 +36,11 @@ pub(super) const PRIMARY_SIDE: usize = usize::MAX / 2;
 /// At a shutdown, the time without input after which no reset is expected any more.
 const QUIET_MS: Millis = 100;
 
+/// Whether the primary's refusal of an introduction concerns the replica's login or rights.
+fn is_about_login(line: &[u8]) -> bool {
+    !line.starts_with(b"-MASTERDOWN") && line != TOO_MANY
+}
+
 impl EventLoop {
     /// Lets a connection that is ready for its first command look for the primary.
     pub(super) fn seek_primary(&mut self, index: usize) {
@@ -61,6 +66,15 @@ impl EventLoop {
     /// Serves or relays a waiting connection, or refuses it if its time is up.
     fn follow_route(&mut self, index: usize, route: &Route, until_ms: SteadyTime) {
         let Some(connection) = self.io.connections.here(index) else { return };
+
+        // A client that has given up may have repeated its commands elsewhere, and its BLPOP would lose an item.
+        if connection.hung_up {
+            return self.close(index);
+        }
+
+        // Waiting clients must leave connections for the replica or the operator that ends their wait.
+        let maxclients = self.worker.runtime.settings.maxclients as usize;
+        let is_crowded = || self.engine.clients.len() > maxclients - maxclients / 4;
         let is_late = self.worker.now.steady_ms >= until_ms;
 
         match route {
@@ -85,7 +99,7 @@ impl EventLoop {
                     self.handle_failure(index, &error.into(), until_ms);
                 }
             }
-            Route::Nowhere(_) if !is_late => {}
+            Route::Nowhere(_) if !is_late && !is_crowded() => {}
             Route::Relay(_) | Route::Nowhere(Obstacle::Replica) => {
                 let text =
                     "This replica reaches no primary. Its log and its doctor have the reason.";
@@ -104,7 +118,6 @@ impl EventLoop {
         self.io.ready.retain(|ready| ready.token != PRIMARY_SIDE + index);
 
         if let Some(connection) = self.io.connections.here(index) {
-            relay.requests.note_readable(connection.hung_up);
             connection.phase = Phase::Relayed(relay);
         }
         Ok(())
@@ -159,7 +172,7 @@ impl EventLoop {
         let turn = match relay.turn(socket, &mut self.scratch, now_ms) {
             Ok(turn) => turn,
             Err(failure) => {
-                if matches!(&failure, Failure::Refused(line) if !line.starts_with(b"-MASTERDOWN")) {
+                if matches!(&failure, Failure::Refused(line) if is_about_login(line)) {
                     relay.upstream.has_refused.store(true, Relaxed);
                 }
                 return self.handle_failure(index, &failure, waited_until.unwrap_or(now_ms));
@@ -240,7 +253,6 @@ impl EventLoop {
     /// Begins or goes on to drain a relay, and closes its connection when that is over.
     fn drain_relay(&mut self, index: usize) {
         let now_ms = self.worker.now.steady_ms;
-        let client_ms = rules::silence_ms(&self.worker.runtime.settings);
         let Some(relay) = self.io.connections.here(index).and_then(Connection::relay) else {
             return;
         };
@@ -252,7 +264,7 @@ impl EventLoop {
         self.turn_relay(index);
 
         let relay = self.io.connections.here(index).and_then(Connection::relay);
-        if relay.is_some_and(|relay| relay.has_drained_in_vain(client_ms, now_ms)) {
+        if relay.is_some_and(|relay| relay.has_drained_in_vain(now_ms)) {
             self.close(index);
         }
     }

@@ -145,7 +145,7 @@ impl Relay {
             return Ok(Turn::default());
         }
 
-        // The primary has closed, so the replies that are left must not wait for the client for ever.
+        // The primary has closed, so further requests would only reset the connection.
         if self.replies.has_hung_up {
             self.drain(now_ms);
         }
@@ -166,12 +166,10 @@ impl Relay {
         Ok(Turn { request_bytes, reply_bytes, is_over })
     }
 
-    /// Whether the client has reset its connection while the primary reads nothing. The end of its input
-    /// would then never be passed on, and its BLPOP would still take an item.
+    /// Whether the client has reset its connection, and no more of its input can be passed on now.
     fn is_abandoned(&self, client: &Socket) -> bool {
-        self.requests.is_stuck
-            && self.requests.has_hung_up
-            && (self.replies.discards || !matches!(client.raw().take_error(), Ok(None)))
+        let requests = &self.requests;
+        requests.has_hung_up && !requests.can_move() && client.raw().peer_addr().is_err()
     }
 
     /// Advances the connect, the handshake and the introduction. Returns true once the relay is open.
@@ -222,10 +220,11 @@ impl Relay {
         matches!(self.stage, Stage::Draining { .. })
     }
 
-    /// Whether a draining relay has waited in vain: for the primary, or for `client_ms` for its client.
-    pub(super) fn has_drained_in_vain(&self, client_ms: Millis, now_ms: SteadyTime) -> bool {
-        let patience_ms = if self.replies.is_stuck { client_ms } else { DRAIN_MS };
-        matches!(self.stage, Stage::Draining { heard_ms } if now_ms - heard_ms > patience_ms)
+    /// Whether a draining relay has waited for the primary in vain. A slow client gets all the time that it
+    /// would get without a relay.
+    pub(super) fn has_drained_in_vain(&self, now_ms: SteadyTime) -> bool {
+        !self.replies.is_stuck
+            && matches!(self.stage, Stage::Draining { heard_ms } if now_ms - heard_ms > DRAIN_MS)
     }
 
     /// Whether a socket may have more bytes that no event will announce.
@@ -237,6 +236,17 @@ impl Relay {
     pub(super) fn memory_bytes(&self) -> usize {
         let buffers = self.requests.pending.capacity() + self.replies.pending.capacity();
         size_of::<Self>() + self.primary.memory_bytes() + buffers
+    }
+}
+
+impl Drop for Relay {
+    /// Resets a connection that the primary has not ended. The primary reads nothing from a blocked client,
+    /// so an orderly end could wait behind its pipeline, and its BLPOP would still take an item.
+    fn drop(&mut self) {
+        if !self.replies.has_ended {
+            // If that fails, the connection is broken anyway.
+            drop(self.primary.raw().reset_on_close());
+        }
     }
 }
 

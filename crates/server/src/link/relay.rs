@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ochre_base::clock::AtomicTime;
+use ochre_base::clock::{AtomicTime, Millis, SteadyTime};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::primary_link::Primary;
@@ -32,6 +32,8 @@ const PERIOD: Duration = Duration::from_millis(200);
 const EAGER_PERIOD: Duration = Duration::from_millis(25);
 /// The pause after the primary has refused the login or the command. Each attempt is in its ACL log.
 const REFUSED_PERIOD: Duration = Duration::from_secs(1);
+/// The time for which a primary that takes no clients is not worth a line in the log.
+const QUIET_MS: Millis = 2000;
 /// The wait for a connection, and for each answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,7 +53,8 @@ pub(crate) fn start(engine: &'static Engine, tls: &'static Tls) {
         role_version,
         client: None,
         upstream: None,
-        has_logged_error: false,
+        usable_at: engine.host.now().steady_ms,
+        has_logged: false,
     };
     if let Err(error) = instance::spawn("relay-link", move || thread.run()) {
         log::warning(&format!("Cannot start the thread for primary-port: {}", reason(&error)));
@@ -68,7 +71,9 @@ struct Heartbeats {
     role_version: u64,
     client: Option<NodeClient>,
     upstream: Option<Arc<Upstream>>,
-    has_logged_error: bool,
+    /// The last time at which the primary has taken clients, or else the start of the thread.
+    usable_at: SteadyTime,
+    has_logged: bool,
 }
 
 /// The reason why a primary that answers takes no new clients; `None` if it takes them.
@@ -163,25 +168,26 @@ impl Heartbeats {
         Ok(())
     }
 
-    /// Tells the event loops the result of a heartbeat, and logs the beginning of a failure.
+    /// Tells the event loops the result of a heartbeat, and logs a problem once.
     fn publish(&mut self, answer: Result<Obstacle, NodeError>) {
         let Primary { host, port } = &self.primary;
         let problem = match &answer {
             Ok(None) => None,
             Ok(Some(obstacle)) => Some(format!("{host}:{port} takes no clients. {obstacle}")),
-            Err(NodeError::Refused(error)) => Some(format!(
-                "{host}:{port} refuses RELAY: {error}. The primary must be Ochre, replicaof must name \
-                 its port, and masteruser needs the right +relay."
-            )),
-            Err(error) => Some(format!("{host}:{port} cannot be used: {error}")),
+            Err(error) => Some(format!("{host}:{port} cannot be used. {}", explain(error))),
         };
 
-        if let Some(problem) =
-            problem.as_ref().filter(|_| answer.is_err() && !self.has_logged_error)
-        {
-            log::warning(&format!("No client of primary-port can be passed on. {problem}"));
+        // In each failover, the primary takes no clients for a moment.
+        let now_ms = self.engine.host.now().steady_ms;
+        match &problem {
+            None => (self.usable_at, self.has_logged) = (now_ms, false),
+            Some(_) if self.has_logged => {}
+            Some(_) if answer.is_ok() && now_ms - self.usable_at < QUIET_MS => {}
+            Some(problem) => {
+                log::warning(&format!("No client of primary-port can be passed on. {problem}"));
+                self.has_logged = true;
+            }
         }
-        self.has_logged_error = answer.is_err();
 
         let mut has_opened = false;
         self.engine.primary_port.change_link(self.role_version, |link| {
@@ -194,4 +200,23 @@ impl Heartbeats {
             self.engine.send_to_all(|| Message::Wake);
         }
     }
+}
+
+/// Describes a failed heartbeat, with the likely remedy.
+fn explain(error: &NodeError) -> String {
+    let remedy = match error {
+        NodeError::Refused(reply) if reply.0.starts_with("NOAUTH") => "Set masterauth.",
+        NodeError::Refused(reply) if reply.0.starts_with("NOPERM") => {
+            "masteruser needs the right +relay."
+        }
+        NodeError::Refused(reply) if reply.0.starts_with("ERR unknown") => {
+            "The primary must be Ochre."
+        }
+        NodeError::Login(cause) if matches!(**cause, NodeError::Silent) => {
+            "It hangs, or replicaof names its primary-port instead of its port."
+        }
+        NodeError::Login(_) => "Check masteruser and masterauth.",
+        _ => return error.to_string(),
+    };
+    format!("{}. {remedy}", error.to_string().trim_end_matches(['.', ' ']))
 }

@@ -17,7 +17,7 @@ use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
-use crate::actions::primary_port::obstacle;
+use crate::actions::primary_port::{Obstacle, obstacle};
 use crate::context::Context;
 use crate::state::clients::FLAG_TLS;
 use crate::state::primary_port::Introduction;
@@ -25,13 +25,16 @@ use crate::state::registry::Row;
 
 /// Maximum length of a run ID, in bytes.
 const RUN_ID_MAX: usize = 64;
+const PROTECTED: &str = "The primary is in protected mode, and a relayed client is never local. Set \
+                         requirepass on the primary, or protected-mode no.";
 
 pub(super) fn relay(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     let now_ms = cx.worker.now.steady_ms;
     if cx.session.uses_primary_port() || cx.session.replica.is_some() {
         return Err(ReplyError::fixed(
-            "ERR RELAY is not valid for a client of primary-port, or for a replica's link",
+            "ERR RELAY is not valid on this connection. A replica's replicaof must name the \
+             primary's port, not its primary-port",
         ));
     }
     if args[1].len() > RUN_ID_MAX {
@@ -40,7 +43,10 @@ pub(super) fn relay(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
 
     let too_many = ReplyError::fixed("ERR Too many replicas relay to this server");
     let node = engine.primary_port.hear(args[1], now_ms).ok_or(too_many)?;
-    let obstacle = obstacle(engine, &cx.runtime().settings, now_ms);
+    let settings = &cx.runtime().settings;
+    let is_protected = settings.protected_mode && engine.acl.needs_no_password();
+    let obstacle = obstacle(engine, settings, now_ms).map(Obstacle::text);
+    let obstacle = obstacle.or(is_protected.then_some(PROTECTED));
 
     let (addr, laddr, certificate) = match args[2..] {
         [] => {
@@ -49,7 +55,7 @@ pub(super) fn relay(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
             reply.array(3);
             reply.bulk(&engine.primary_port.run_id);
             reply.bulk(group.unwrap_or_default());
-            reply.bulk(obstacle.map_or("", |obstacle| obstacle.text()));
+            reply.bulk(obstacle.unwrap_or_default());
             return Ok(());
         }
         [client, addr, laddr] if is(client, "client") => (addr, laddr, None),
@@ -71,7 +77,7 @@ pub(super) fn relay(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     }
     // Only a primary takes clients, so relays cannot form a circle.
     if let Some(obstacle) = obstacle {
-        return Err(ReplyError::new(format!("MASTERDOWN {}", obstacle.text())));
+        return Err(ReplyError::new(format!("MASTERDOWN {obstacle}")));
     }
 
     cx.session.introduction = Some(Box::new(introduction));

@@ -269,6 +269,16 @@ fn clients_outlast_a_failover_by_sentinels() {
 }
 
 #[test]
+fn the_doctor_finds_a_sentinel_that_monitors_the_wrong_port() {
+    simulate!();
+    let nodes = nodes(&[]);
+    let _sentinel = Watcher::new(Kind::Ochre, nodes[0].primary_port, 1, &[]);
+    eventually("it is found", || {
+        nodes[0].admin().shown("RECORDER FINDINGS").contains("A sentinel monitors primary-port")
+    });
+}
+
+#[test]
 fn a_primary_that_no_replica_follows_takes_no_write() {
     simulate!();
     let mut nodes = nodes(&[]);
@@ -299,6 +309,54 @@ fn a_primary_that_no_replica_follows_takes_no_write() {
     }
     assert_eq!(client.until_closed(), b"");
     assert_eq!(nodes[1].admin().shown("GET count"), "\"1\"");
+}
+
+#[test]
+fn waiting_clients_leave_no_command_behind_and_lock_no_replica_out() {
+    simulate!();
+    let primary = Node::start(&["--maxclients", "20"]);
+    primary.admin().line("RPUSH list item");
+    for _ in 0..30 {
+        primary.client().send_raw(b"INCR count\r\nBLPOP list 0\r\n");
+        sleep(Duration::from_millis(10));
+    }
+
+    let mut waiting = Vec::from_iter((0..30).map(|_| primary.client()));
+    let _replica = primary.replica(&[]);
+    assert_eq!(waiting[0].integer("LLEN list"), 1);
+    assert_eq!(waiting[0].integer("EXISTS count"), 0);
+}
+
+#[test]
+fn a_slow_reader_gets_its_last_replies_through_a_relay() {
+    simulate!();
+    let nodes = nodes(&[]);
+    let value = "x".repeat(8 << 10);
+    nodes[0].admin().cmd(&["SET", "k", &value]);
+
+    // With one of these counts, the primary's end reaches the relay while the client's socket is full.
+    let mut clients =
+        Vec::from_iter((4..128).step_by(4).map(|count| (count, nodes[1].served_client())));
+    for (count, client) in &mut clients {
+        client.send_raw(format!("{}QUIT\r\n", "GET k\r\n".repeat(*count)).as_bytes());
+    }
+    sleep(Duration::from_secs(10));
+    for (count, client) in &mut clients {
+        assert!(client.until_closed().ends_with(b"x\r\n+OK\r\n"), "{count}");
+    }
+}
+
+#[test]
+fn a_client_that_resets_its_connection_behind_a_long_pipeline_takes_no_item() {
+    let primary = Node::start(&[]);
+    let replica = primary.replica(&[]);
+    let mut client = replica.served_client();
+
+    // A close with an unread reply resets the connection.
+    client.send_raw(format!("PING\r\nBLPOP list 0\r\n{}", "PING\r\n".repeat(100_000)).as_bytes());
+    await_blocked(&mut primary.admin(), 1);
+    drop(client);
+    await_blocked(&mut primary.admin(), 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Nobody gains rights through the relay of `primary-port`: R5.12, R9.3.
 
+use ochre_testkit::time::sleep;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
 use super::{Node, await_blocked, eventually, text_of};
@@ -98,7 +99,9 @@ fn a_relayed_client_is_never_local() {
     simulate!();
     let primary = Node::start(&NO_PASSWORD);
     let replica = primary.replica(&NO_PASSWORD);
-    assert!(replica.client().until_closed().starts_with(b"-DENIED"));
+    assert!(replica.client().until_closed().starts_with(b"-MASTERDOWN"));
+    assert!(replica.server.log().contains("in protected mode"));
+    assert!(primary.admin().shown(INTRODUCTION).contains("in protected mode"));
 
     primary.admin().ok("CONFIG SET protected-mode no");
     primary.client().ok("DEBUG SLEEP 0");
@@ -112,7 +115,9 @@ fn a_relayed_client_gets_no_reserved_connection() {
     let mut admin = nodes[0].admin();
     admin.ok("CONFIG SET maxclients 1");
 
-    for node in &nodes[..2] {
+    // A refusal must not make the replica doubt its login.
+    for node in [&nodes[0], &nodes[1], &nodes[1]] {
+        sleep(super::MOMENT);
         assert_eq!(node.client().until_closed(), b"-ERR max number of clients reached\r\n");
     }
 }
