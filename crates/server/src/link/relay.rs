@@ -34,6 +34,8 @@ const EAGER_PERIOD: Duration = Duration::from_millis(25);
 const REFUSED_PERIOD: Duration = Duration::from_secs(1);
 /// The time for which a primary that takes no clients is not worth a line in the log.
 const QUIET_MS: Millis = 2000;
+/// The time after which the name of a primary that takes no clients is looked up again.
+const REDIAL_MS: Millis = 1000;
 /// The wait for a connection, and for each answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -53,6 +55,7 @@ pub(crate) fn start(engine: &'static Engine, tls: &'static Tls) {
         role_version,
         client: None,
         upstream: None,
+        dialed_at: SteadyTime::MIN,
         usable_at: engine.host.now().steady_ms,
         has_logged: false,
     };
@@ -70,6 +73,7 @@ struct Heartbeats {
     primary: Primary,
     role_version: u64,
     client: Option<NodeClient>,
+    dialed_at: SteadyTime,
     upstream: Option<Arc<Upstream>>,
     /// The last time at which the primary has taken clients, or else the start of the thread.
     usable_at: SteadyTime,
@@ -104,15 +108,21 @@ impl Heartbeats {
 
     /// Sends a heartbeat, and opens a new connection if that is necessary.
     fn ask(&mut self) -> Result<Obstacle, NodeError> {
-        // After a change of the password, the old connection still works and keeps the present clients
-        // connected. Only a new login shows whether further clients can be introduced.
+        // The old connection keeps the present clients connected, so only a working one replaces it.
+        let now_ms = self.engine.host.now().steady_ms;
         if let Some(client) = self.client.take()
             && let Ok(obstacle) = self.exchange(client)
-            && self.upstream.as_ref().is_some_and(|upstream| !upstream.has_refused.load(Relaxed))
         {
-            return Ok(obstacle);
+            // After a change of the password, only a new login shows whether clients can be introduced.
+            let has_refused = self.upstream.as_ref().is_some_and(|it| it.has_refused.load(Relaxed));
+            // Stale DNS may have led to another node, which would never take a client.
+            let may_be_misled = obstacle.is_some() && now_ms - self.dialed_at > REDIAL_MS;
+            if !has_refused && !may_be_misled {
+                return Ok(obstacle);
+            }
         }
 
+        self.dialed_at = now_ms;
         let Primary { host, port } = &self.primary;
         let tls = self.engine.settings().tls.replication.then_some(self.tls);
         let obstacle = self.exchange(NodeClient::dial(self.engine, tls, host, *port, TIMEOUT)?)?;
