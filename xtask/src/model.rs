@@ -15,7 +15,7 @@ const MODEL: &str = "crates/replication/model/sync.pml";
 pub(crate) fn check(tally: &mut Tally) -> Result<()> {
     let text = std::fs::read_to_string(root().join(MODEL))?;
     let mut sound = vec![String::new()];
-    let mut broken = vec!["-DWITNESS".to_owned(), "-DWITNESS -DMOVE".to_owned()];
+    let mut broken = Vec::from(["", " -DMOVE", " -DFOUND"].map(|part| format!("-DWITNESS{part}")));
     for line in text.lines().take_while(|line| *line != "#ifndef MISTAKE") {
         let mut words = line.split_whitespace();
         if line.starts_with("       -D") {

@@ -21,10 +21,21 @@
    With KEYS (rule 26), which implies READS, a read waits only for its shard and the term's first entry.
    These three options change the defaults to CHANGES=0 and WIPES=0. CRASHES is 1.
 
+   With FOUND, a list of three nodes founds a group. The server does not do this yet. The rules are:
+   F1. A founding needs the stored votes of all listed nodes. Without the operator's word, only a node
+       that has no membership votes.
+   F2. The founder takes the most advanced copy among the voters, and its first entry names that position.
+   F3. The new group serves only after all listed nodes have stored its first entry. Otherwise a node that
+       missed the founding could found an empty group, with an old vote and that of an emptied node.
+   F4. A node with a membership follows another group only if it has not got past the position in that
+       group's first entry, because its old group may have served again since the vote.
+
    WHAT MUST HOLD. All that leaders release lies on one history. A term has one leader. A new leader
    has all that was released in earlier terms. With READS: a leader that holds a lease has all that
    was released. With MOVE: a slot never has two owners, and loses no write.
    With KEYS: a read returns a committed value, and none older than was released before it ran.
+   With FOUND: a group that serves has all that was released, unless all nodes have lost their files.
+   With OPERATOR, too, that holds unless a quorum has lost them.
 
    SEARCHED EXHAUSTIVELY, without an error. The bounds count over a whole run. Term 1 is the
    first leader's. The defaults are K=1, NODES=3, TERMS=3, WRITES=1, CHANGES=2, WIPES=1.
@@ -50,15 +61,17 @@
        -DDIVERGE -DUNCLEAN -DTERMS=2 -DCOPIES                  155,176
        -DDIVERGE -DUNCLEAN -DTERMS=2 -DCRASHES=2               266,958
        -DKEYS                                                   23,942   rule 26
+       -DFOUND                                               3,101,351   rules F1 to F4, with WIPES=3
+       -DFOUND -DOPERATOR -DWIPES=1 -DTERMS=4                1,171,997
 
    To keep these small, data that is not acknowledged arrives only as a candidate's copy, in `win`.
    That hides nothing, because a node with less data may do all that one with more may do.
    COPIES lets such data arrive at any time.
 
-   PLANTED MISTAKES. -DMISTAKE=NAME removes one rule. All 37, listed below, give a
+   PLANTED MISTAKES. -DMISTAKE=NAME removes one rule. All 41, listed below, give a
    counter-example. Add the options that stand on the mistake's first line.
    -DWITNESS must give one, too: a run in which the group fails over, replaces an emptied member and
-   serves again. With -DMOVE it is a run in which the slot moves.
+   serves again. With -DMOVE the slot moves, and with -DFOUND a second group serves.
 
    Three mistakes show why rule 24 needs more than a flag in the vote:
    - ALL_OF_FEW. A and B are the members. A adds C, commits with C, and loses those entries in a crash.
@@ -117,12 +130,18 @@
 #define READ_INHERITED    35    /* with -DKEYS, rule 26: a read does not wait for the term's first entry */
 #define UNMARKED_CHANGE   36    /* with -DKEYS, rule 26: a change, such as an expiry, does not mark its shard */
 #define READ_UNLEASED     37    /* with -DKEYS, rule 26: a read of an untouched key needs no lease */
+#define SERVE_EARLY       38    /* with -DFOUND, rule F3: a new group serves before all nodes have its first entry */
+#define FOLLOW_FOREIGN    39    /* with -DFOUND, rule F4: a node leaves its group for any other with a higher term */
+#define FOLLOW_AHEAD      40    /* with -DFOUND -DOPERATOR -DWIPES=1 -DTERMS=4,
+                                   rule F4: a node of the predecessor follows, though it has got more data since its vote */
+#define KEEP_OWN_DATA     41    /* with -DFOUND -DOPERATOR -DWIPES=1 -DTERMS=2,
+                                   rule F2: the founder does not take the most advanced copy */
 
 #ifndef MISTAKE
 #define MISTAKE 0
 #endif
 
-#ifndef MOVE
+#if !defined(MOVE) && !defined(FOUND)
 
 #if defined(DIVERGE) || defined(UNCLEAN) || defined(KEYS)
 #ifndef CHANGES
@@ -588,7 +607,7 @@ active proctype group() {
     od
 }
 
-#else /* MOVE */
+#elif defined(MOVE)
 
 /* One slot moves between two groups. The first part shows that a group acts as one log whose
    uncommitted tail a failover may drop, so here it is only that. Data is a count of writes. */
@@ -657,6 +676,197 @@ end:
     :: d_step { source.slot == leaving && (no == source.move || MISTAKE == GIVE_UP) -> source.slot = owns; exports = 0 }
     :: d_step { source_committed.slot == absent && target_committed.slot == absent && target.slot == absent && released > 0 -> assert(!WRITE_LOST) }
     :: granted = 0
+    od
+}
+
+#else /* FOUND */
+
+/* Three listed nodes found a group, by the rules F1 to F4. The first part shows that a group acts as one log,
+   so here a write commits in one step, and data is the set of its writes. A node votes for a founding only
+   while it has no membership. With OPERATOR it always does, which covers `--group found` at any time, and
+   `group-restart automatic`. */
+
+#define NODES 3
+#define ALL ((1 << NODES) - 1)
+#ifndef GROUPS
+#define GROUPS 2
+#endif
+#ifndef TERMS
+#define TERMS 3
+#endif
+#ifndef WRITES
+#define WRITES 1
+#endif
+#ifndef WIPES
+#define WIPES 3                 /* NODES + WIPES <= 8 */
+#endif
+
+/* A set of nodes is a bit mask of their places in the list, and a set of IDs one of the IDs. */
+typedef Node {
+    byte id, current_term;
+    byte group, term, data;     /* its data: the group, or 0 for none, the position's term, and the writes */
+    byte candidacy, voters, ids; /* a founding: its term, and the nodes that have voted, with their IDs */
+    byte best_term, best_data   /* the most advanced copy among them */
+}
+Node node[NODES];
+
+typedef Group {
+    byte members, term, data;
+    byte leader;                /* the node that leads, as a set */
+    byte stored;                /* the nodes that have ever acknowledged the first entry */
+    byte from;                  /* the predecessor's position, which the first entry names; 0 for none */
+    bool serves
+}
+Group group[GROUPS + 1];
+
+byte groups, writes, wipes;
+byte released;                  /* the writes that clients have been told of */
+byte serving;                   /* the group that has last begun to serve */
+byte emptied;                   /* the nodes that have lost their files, and have no serving group's data again */
+byte n, m, t, g;                /* the choices of one step; zero between steps */
+
+byte WRITE_LOST = 1, FOUNDED_AGAIN = 1;
+
+#define ONES(s) (((s) & 1) + ((s) >> 1 & 1) + ((s) >> 2 & 1) + ((s) >> 3 & 1) + \
+                 ((s) >> 4 & 1) + ((s) >> 5 & 1) + ((s) >> 6 & 1) + ((s) >> 7 & 1))
+#define AT(term, data) ((term) * 16 + (data))
+#define POSITION(x) AT(node[x].term, node[x].data)
+#define LIVE_IDS (node[0].id | node[1].id | node[2].id)
+#define IS_MEMBER(x) (node[x].group == g && (group[g].members & node[x].id))
+#define LEADS(x) (group[g].leader == 1 << x)
+/* Leader n and member m are a quorum of group g. */
+#define IS_QUORUM (n != m && LEADS(n) && IS_MEMBER(n) && IS_MEMBER(m) && node[m].current_term <= group[g].term)
+#ifdef OPERATOR
+#define MAY_FOUND(x) true
+#else
+#define MAY_FOUND(x) (node[x].group == 0)
+#endif
+
+inline pick(v, low, high) { v = low; do :: v < high -> v++ :: break od; skip }
+
+/* Node x stands and leads no longer. */
+inline step_back(x) {
+    node[x].candidacy = 0; node[x].voters = 0; node[x].ids = 0; node[x].best_term = 0; node[x].best_data = 0;
+    if :: group[node[x].group].leader == 1 << x -> group[node[x].group].leader = 0 :: else fi
+}
+
+/* Node x gets all that the leader of group g has. */
+inline load(x) {
+    node[x].group = g; node[x].term = group[g].term; node[x].data = group[g].data;
+    if :: node[x].current_term < group[g].term -> node[x].current_term = group[g].term :: else fi;
+    group[g].stored = group[g].stored | 1 << x;
+    if :: group[g].serves -> emptied = emptied & ~(1 << x) :: else fi
+}
+
+inline count_vote(x) {
+    node[n].voters = node[n].voters | 1 << x;
+    node[n].ids = node[n].ids | node[x].id;
+    if
+    :: POSITION(x) > AT(node[n].best_term, node[n].best_data) ->
+        node[n].best_term = node[x].term; node[n].best_data = node[x].data
+    :: else
+    fi
+}
+
+/* Node m stores its vote for a founding by node n in term t. The vote counts however late it is used. */
+inline vote() {
+    if :: node[n].candidacy != t -> step_back(n); node[n].candidacy = t :: else fi;
+    step_back(m);
+    node[m].current_term = t;
+    count_vote(m)
+}
+
+/* Node n votes for itself last, and writes the first entry. */
+inline found() {
+    count_vote(n);
+    groups++;
+    g = groups;
+    group[g].members = node[n].ids;
+    group[g].term = node[n].candidacy;
+    group[g].from = AT(node[n].best_term, node[n].best_data);
+    group[g].data = (MISTAKE == KEEP_OWN_DATA -> node[n].data : node[n].best_data);
+    step_back(n);
+    load(n);
+    group[g].leader = 1 << n
+}
+
+#define HAS_NOT_MOVED_ON (POSITION(n) <= group[g].from || (MISTAKE == FOLLOW_AHEAD && group[g].from))
+#define MAY_FOLLOW (node[n].group == 0 || (node[n].current_term <= group[g].term && \
+                    (node[n].group == g || HAS_NOT_MOVED_ON || MISTAKE == FOLLOW_FOREIGN)))
+
+inline check_data() { if :: released & ~group[g].data -> assert(!WRITE_LOST) :: else fi }
+
+inline serve() {
+    group[g].serves = true;
+    load(n); load(m);
+    check_data();
+#ifdef WITNESS
+    if :: serving && writes == WRITES -> assert(!FOUNDED_AGAIN) :: else fi;
+#endif
+    serving = g
+}
+
+inline write() {
+    check_data();
+    group[g].data = group[g].data | 1 << writes;
+    released = released | 1 << writes;
+    writes++;
+    load(n); load(m)
+}
+
+/* The members n and m elect n, by the rules of the first part. */
+inline elect() {
+    step_back(n); step_back(m);
+    group[g].term = t; group[g].leader = 1 << n;
+    node[m].current_term = t;
+    load(n)
+}
+
+/* Node n restarts empty. The guarantee may end with that. */
+inline wipe() {
+    step_back(n);
+    node[n].id = 1 << (NODES + wipes);
+    node[n].current_term = 0; node[n].group = 0; node[n].term = 0; node[n].data = 0;
+    wipes++;
+    emptied = emptied | 1 << n;
+#ifdef OPERATOR
+    if :: ONES(group[serving].members & LIVE_IDS) < 2 -> released = 0 :: else fi
+#else
+    if :: emptied == ALL -> released = 0 :: else fi
+#endif
+}
+
+#define STEP(name, action) d_step { printf(name); printf(" n=%d m=%d t=%d g=%d\n", n, m, t, g); action; n = 0; m = 0; t = 0; g = 0 }
+
+active proctype nodes() {
+    d_step { node[0].id = 1; node[1].id = 2; node[2].id = 4 }
+    do
+    :: atomic {
+        pick(n, 0, NODES - 1);
+        pick(m, 0, NODES - 1);
+        if
+        :: n == m -> STEP("step back", step_back(n))
+        :: n == m && wipes < WIPES -> STEP("wipe", wipe())
+        :: n == m && groups < GROUPS && (node[n].voters | 1 << n) == ALL && MAY_FOUND(n) -> STEP("found", found())
+        :: n != m && groups < GROUPS ->
+            pick(t, 1, TERMS);
+            STEP("vote", if :: t > node[n].current_term && t > node[m].current_term && MAY_FOUND(n) && MAY_FOUND(m) -> vote() :: else fi)
+        :: n != m && node[m].group ->
+            g = node[m].group;
+            if
+            :: LEADS(m) && MAY_FOLLOW -> STEP("follow", step_back(n); load(n))
+            :: IS_QUORUM && !group[g].serves && (group[g].stored == ALL || MISTAKE == SERVE_EARLY) -> STEP("serve", serve())
+            :: IS_QUORUM && group[g].serves && writes < WRITES -> STEP("write", write())
+            :: IS_QUORUM && node[NODES - n - m].group == g ->
+                t = NODES - n - m; STEP("replace a lost member", step_back(t); group[g].members = LIVE_IDS; load(m); load(t))
+            :: IS_MEMBER(n) && IS_MEMBER(m) ->
+                pick(t, 1, TERMS);
+                STEP("elect", if :: t > node[n].current_term && t > node[m].current_term -> elect() :: else fi)
+            :: else -> STEP("nothing", skip)
+            fi
+        :: else -> STEP("nothing", skip)
+        fi
+    }
     od
 }
 
