@@ -147,7 +147,7 @@ impl EventLoop {
         for _ in 0..quota {
             match self.shared.listening.accept(token) {
                 Ok(Some((socket, port))) => {
-                    self.place(Arrival { socket, origin: Origin::Listener(port) })
+                    self.place(Arrival { socket, origin: Origin::Listener(port) });
                 }
                 Ok(None) => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
