@@ -7,6 +7,7 @@ use ochre_os::thread;
 use super::tell;
 use crate::client::field;
 use crate::history::before;
+use crate::plan::Topology;
 use crate::run::Run;
 use crate::seconds;
 
@@ -85,8 +86,10 @@ fn has_lost_partner(run: &Run) -> Result<bool> {
 /// Starts all groups anew if one has lost its majority, by switching the mode off and on.
 pub(super) fn repair(run: &Run) -> Result<()> {
     for shard in 0..run.plan.shards {
-        if has_lost_majority(&reports(run, shard)?)? || has_lost_partner(run)? {
+        let reports = reports(run, shard)?;
+        if has_lost_majority(&reports)? || has_lost_partner(run)? {
             run.world.history().group_reset.get_or_insert(run.world.now());
+            promote_newest(run, &reports)?;
             set_everywhere(run, 0)?;
             run.retry(seconds(1), || {
                 super::repair_topology(run)?;
@@ -97,6 +100,18 @@ pub(super) fn repair(run: &Run) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Makes the node with the highest position the primary if there is none, as `--restart-group` does.
+/// Sentinels cannot do that, because a member whose mode is off reports the priority 0.
+fn promote_newest(run: &Run, reports: &[String]) -> Result<()> {
+    let has_primary = reports.iter().any(|info| field(info, "role") == Some("master"));
+    if run.plan.topology != Topology::Sentinel || has_primary {
+        return Ok(());
+    }
+
+    let node = reports.iter().position(|info| Some(info.as_str()) == newest(reports));
+    super::lead(run, node.unwrap_or(0))
 }
 
 fn set_everywhere(run: &Run, replicas: usize) -> Result<()> {
