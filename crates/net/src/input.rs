@@ -36,6 +36,8 @@ const TAIL: usize = 1024;
 const ANNOUNCED: usize = 8 << 20;
 /// A large factor, because each step copies the argument and needs both buffers for that time.
 const GROWTH_FACTOR: usize = 16;
+/// The smallest size of a page of memory.
+const PAGE: usize = 4096;
 
 /// A connection's query buffer: the bytes not yet consumed.
 #[derive(Debug, Default)]
@@ -244,9 +246,15 @@ fn read_directly(socket: &mut Socket, bytes: &mut Vec<u8>, wanted: usize) -> io:
 }
 
 /// Makes room for the next read of an incomplete argument.
+///
+/// The new pages become resident at once, because the account of memory measures resident pages. It
+/// would otherwise grant the same room to further connections.
 fn grow(bytes: &mut Vec<u8>, wanted: usize) {
     if let Some(capacity) = next_capacity(bytes, wanted) {
         bytes.reserve_exact(capacity - bytes.len());
+        for byte in bytes.spare_capacity_mut().iter_mut().step_by(PAGE) {
+            byte.write(0);
+        }
     }
 }
 

@@ -96,6 +96,20 @@ fn a_raised_limit_counts_at_once() {
     assert_eq!(client.integer("SETRANGE large 80000000 x"), 80_000_001);
 }
 
+/// The account measures resident pages, so it would grant the room of an untouched buffer again.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn the_buffer_of_an_announced_value_is_resident_at_once() {
+    let server = Server::ochre(&[]);
+    let before = anonymous_peak(&server);
+
+    let mut senders = [(); 8].map(|()| server.client());
+    for sender in &mut senders {
+        sender.send_raw(&encoded_set("k", 5 * MB)[..100]);
+    }
+    wait_until("the buffers are resident", || anonymous_peak(&server) > before + 30 * MB);
+}
+
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn one_pipeline_cannot_pass_maxmemory_clients() {
