@@ -41,6 +41,7 @@ use super::error::{AofError, ManifestError};
 use super::load::read_all;
 use super::recover::RecoveryPoint;
 use super::recovery_files::{MANIFEST, read_about, read_marks};
+use super::undo::exit_unless_payload_fits;
 use crate::process::reason;
 
 /// The reason that the deleted keys cannot be read from the files retained to undo a deletion.
@@ -402,6 +403,8 @@ impl Extractor<'_> {
                     &Dialect::REDIS_8.compress(false),
                 ),
             };
+            exit_unless_payload_fits(payload.len());
+
             let db = self.later.number(origin, END).to_string();
             let expiry = entry.expiry.map_or(0, UnixTime::as_millis).to_string();
             push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), &payload]);

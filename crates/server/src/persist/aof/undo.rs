@@ -202,15 +202,37 @@ fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
 /// Ends the extraction process when little memory is left, because clients may have filled the server
 /// since [`check_memory`]. The kernel would kill this process too, but on Kubernetes the whole container.
 pub(crate) fn exit_before_memory_ends() -> io::Result<()> {
-    let reserve = (memory_max() / 16).clamp(8 << 20, 256 << 20);
+    let reserve = memory_reserve();
 
     instance::spawn("memory-watch", move || {
-        while memory_room(reserve) >= reserve {
+        loop {
+            exit_without_room(reserve);
             ochre_os::thread::sleep(MEMORY_WATCH_INTERVAL);
         }
+    })
+}
+
+/// Ends the extraction process unless a payload of `bytes` fits into all buffers on its way to the
+/// server. The copies of a large one are made faster than the watching thread measures.
+pub(super) fn exit_unless_payload_fits(bytes: usize) {
+    /// The line of output, the server's buffer for it, the parsed line, the batch, and the query buffer.
+    const COPIES: usize = 5;
+
+    if bytes > BATCH_BYTES {
+        exit_without_room(memory_reserve().saturating_add(bytes.saturating_mul(COPIES)));
+    }
+}
+
+/// The bytes that the extraction process leaves free.
+fn memory_reserve() -> usize {
+    (memory_max() / 16).clamp(8 << 20, 256 << 20)
+}
+
+fn exit_without_room(bytes: usize) {
+    if memory_room(bytes) < bytes {
         eprintln!("too little memory is left. Run ochre-server --recover-from on another machine");
         ochre_os::process::exit(1);
-    })
+    }
 }
 
 /// Starts the process that extracts deleted keys. Returns it with its output.

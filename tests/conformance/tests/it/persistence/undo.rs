@@ -71,6 +71,19 @@ fn await_files(client: &mut Client) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_recovery_stops_before_the_copies_of_a_large_key_fill_the_container() {
+    // `ulimit -m` stands in for a container of 200 MB. That is enough for the old data twice.
+    let server = Server::start_behind(&["prlimit", "--rss=209715200"], &Program::Ochre, AOF);
+    let client = &mut server.client();
+    run(client, "SETRANGE large 32000000 x;FLUSHALL");
+
+    let (counts, error) = job(client, "START");
+    assert_eq!(counts, [0; 3]);
+    assert!(error.contains("too little memory is left"), "{error}");
+}
+
+#[test]
 fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
     let dir = TempDir::new("undo-all");
     let primary = dir.server(AOF);
