@@ -1,7 +1,7 @@
 //! The reasons for which a client's next command has to wait, and what ends each wait.
 //!
 //! A postponed command has had no effect, and stays in the client's input. Its event loop tries it
-//! again after the reason's [`Wakeup`], or else at its [`Deadline`]. The command then passes the whole
+//! again after the reason's [`Wakeup`], or else at its `Deadline`. The command then passes the whole
 //! gate again, so a retry that comes too early only costs time. Clients are retried in the order in
 //! which they were postponed.
 //!

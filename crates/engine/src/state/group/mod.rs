@@ -5,8 +5,8 @@
 //!
 //! - [`Group`]: what all threads share;
 //! - [`leader_term`]: the lease and the commit offset of one term, and the output that waits for it;
-//! - [`last_changes`]: the offset of the last write to each shard, which is all that a read waits for;
-//! - [`view`]: one worker's copy of what its commands need.
+//! - `last_changes`: the offset of the last write to each shard, which is all that a read waits for;
+//! - `view`: one worker's copy of what its commands need.
 //!
 //! Locks: the machine's comes after the shards, the AOF and the lineage, and before the log. Nothing
 //! slow happens under it, so heartbeats are answered during a slow command or a slow fsync.
