@@ -35,7 +35,7 @@ pub struct PrimaryPort {
     relaying_nodes: Mutex<BTreeMap<Box<[u8]>, Arc<RelayingNode>>>,
 }
 
-/// What a replica's heartbeats have found out.
+/// The result of a replica's heartbeats to its primary.
 #[derive(Debug, Default, Clone)]
 pub struct RelayLink {
     /// The version of the role for which a thread sends heartbeats, if one does.
@@ -59,7 +59,7 @@ pub struct Upstream {
     pub uses_tls: bool,
     /// The time of its last answer.
     pub heard_at: AtomicTime<SteadyTime>,
-    /// It has refused an introduction, so the heartbeats' thread should try a new login.
+    /// The primary has refused an introduction, so the heartbeats' thread should try a new login.
     pub has_refused: AtomicBool,
 }
 

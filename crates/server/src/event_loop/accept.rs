@@ -63,7 +63,7 @@ pub(super) struct Arrival {
 pub(super) enum Origin {
     /// A listener has accepted it.
     Listener(Port),
-    /// It comes from inside the process, with this identity.
+    /// The connection comes from inside the process, with this identity.
     Guest(Guest),
     /// A replica has introduced this client of its `primary-port`. The socket is the replica's, so
     /// nothing that the socket says of its peer counts.

@@ -99,16 +99,16 @@ pub(crate) struct Connection {
     incoming: Incoming,
 }
 
-/// What the event loop does with a connection's input.
+/// The phase of a connection, which decides how the event loop treats its input.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// It runs the commands.
+    /// The input runs as commands.
     Commands,
-    /// It advances the TLS handshake, which must end by this time.
+    /// The input belongs to the TLS handshake, which must end by this time.
     Handshake { until_ms: SteadyTime },
-    /// It leaves the input in the socket until a primary serves `primary-port`, or until this time.
+    /// The input stays in the socket until a primary serves `primary-port`, or until this time.
     Waiting { until_ms: SteadyTime },
-    /// It passes the input on to the primary.
+    /// The input is passed on to the primary.
     Relayed(Box<Relay>),
 }
 

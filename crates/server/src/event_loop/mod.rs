@@ -87,7 +87,7 @@ const WAKER: Token = Token(usize::MAX);
 const EVENTS: usize = 256;
 /// Time allowed at shutdown for clients to read their pending replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for the clients of `primary-port`, whose replies may have to come from the primary first.
+/// A shutdown's longest wait for the replies of `primary-port`, which may come from the primary first.
 const RELAY_DRAIN_TIMEOUT: Duration = Duration::from_millis(relay::DRAIN_MS as u64);
 /// Poll timeout of a dormant loop, which only waits for a message.
 const DORMANT_TIMEOUT: Duration = Duration::from_secs(86_400);

@@ -1,4 +1,4 @@
-//! What one worker knows of the group. Its commands read this copy, so they take no lock of the group.
+//! One worker's copy of the group's state. Its commands read this copy, so they take no lock of the group.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

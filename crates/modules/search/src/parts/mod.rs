@@ -184,13 +184,13 @@ pub(crate) fn scope_of(schema: &Schema) -> Scope {
     common.flatten().map_or(Scope::All, Scope::Slot)
 }
 
-/// What a handler has to do after [`ask`].
+/// A handler's next step after [`ask`].
 pub(crate) enum Asked<T> {
-    /// It is the coordinator, and merges these results of the parts.
+    /// The handler is the coordinator, and merges these results of the parts.
     Merge(Vec<T>),
-    /// It computes its own result from the requests as they are now, and passes that to [`answer`].
+    /// The handler computes its result from the present requests, and passes that to [`answer`].
     Compute,
-    /// It is a part that has answered round one, and returns.
+    /// The handler is a part that has answered round one, and returns.
     Answered,
 }
 
