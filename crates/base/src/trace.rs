@@ -102,6 +102,11 @@ pub enum Trace {
     IdRenewed,
     /// A primary has created a group.
     GroupCreated,
+    /// A node has founded a group from `group-peers`.
+    GroupFounded {
+        /// `first-start`, `restart` or `operator`.
+        cause: &'static str,
+    },
     /// A primary fetches newer data before it leads.
     CatchingUp,
     /// A candidate that relies on an unclean vote has stopped waiting for the other members.

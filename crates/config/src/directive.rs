@@ -58,6 +58,8 @@ pub enum Kind {
     MemoryOrContainerShare,
     /// Addresses to listen on.
     Bind,
+    /// The nodes of a group, each as `HOST:PORT`.
+    Peers,
     /// Save points, as pairs of seconds and change counts.
     Save,
     /// Hard limit, soft limit and seconds for each class of clients.
@@ -87,6 +89,7 @@ impl Kind {
             self,
             Kind::Bits(_)
                 | Kind::Bind
+                | Kind::Peers
                 | Kind::Save
                 | Kind::OutputLimits
                 | Kind::OomScores

@@ -281,6 +281,34 @@ pub(crate) fn is_title_template(text: &[u8]) -> bool {
     true
 }
 
+/// Maximum number of entries in `group-peers`.
+pub const PEERS_MAX: usize = 9;
+
+/// Reads the entries of `group-peers`.
+pub(crate) fn parse_peers(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, Refusal> {
+    let words = if words == [b""] { &[] } else { words };
+    if words.len() > PEERS_MAX {
+        return Err(format!("a group has at most {PEERS_MAX} nodes").into());
+    }
+
+    for (at, word) in words.iter().enumerate() {
+        let text = String::from_utf8_lossy(word);
+        let is_host = |host: &str| {
+            let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-._:[]%".contains(sign);
+            (1..=255).contains(&host.len()) && host.chars().all(is_plain)
+        };
+        let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
+
+        if !text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && is_port(port)) {
+            return Err(format!("'{text}' is not HOST:PORT. Separate the nodes by spaces").into());
+        }
+        if words[..at].contains(word) {
+            return Err(format!("'{text}' is listed twice. List each node once").into());
+        }
+    }
+    Ok(words.iter().map(|word| word.to_vec()).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

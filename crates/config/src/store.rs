@@ -8,6 +8,7 @@
 //! that CONFIG REWRITE writes it. Everything else reads bytes from [`Config::maxmemory`].
 
 use crate::directive::Status;
+use crate::snapshot::AppendSync;
 use crate::special::Refusal;
 use crate::table::{Id, id};
 use crate::value::Value;
@@ -26,6 +27,14 @@ pub struct Environment {
 pub const DEFAULT_THREADS_MAX: usize = 16;
 
 const MAXMEMORY: Id = id("maxmemory");
+
+/// The defaults that `group-peers` changes. Three nodes without files would found an empty group after a
+/// power cut.
+pub(crate) static DEFAULTS_WITH_PEERS: [(Id, Value); 3] = [
+    (id("min-sync-replicas"), Value::Int(1)),
+    (id("appendonly"), Value::Bool(true)),
+    (id("appendfsync"), Value::Int(AppendSync::Always as i64)),
+];
 
 /// A log notice about a value that was accepted but has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,9 +157,17 @@ impl Config {
         &self.values[id.index()]
     }
 
-    /// The default of a directive on this machine.
+    /// The default of a directive on this machine, and with the present `group-peers`. A change of that
+    /// list changes no other value, so CONFIG REWRITE then writes those that are no longer defaults.
     pub fn default_value(&self, id: Id) -> &Value {
-        &self.defaults[id.index()]
+        let with_peers =
+            DEFAULTS_WITH_PEERS.iter().find(|(other, _)| *other == id && self.has_peers());
+        with_peers.map_or(&self.defaults[id.index()], |(_, value)| value)
+    }
+
+    /// Whether `group-peers` is set.
+    pub(crate) fn has_peers(&self) -> bool {
+        matches!(self.value(const { id("group-peers") }), Value::List(peers) if !peers.is_empty())
     }
 
     pub(crate) fn set_default(&mut self, id: Id, value: Value) {

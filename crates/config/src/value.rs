@@ -7,8 +7,8 @@
 use crate::directive::{Directive, Kind};
 use crate::special::{
     CLASS_NAMES, EventClasses, OutputLimit, Refusal, SavePoint, Schedule, class_of,
-    format_percentile, is_title_template, parse_oom_scores, parse_output_limits, parse_percentiles,
-    parse_save,
+    format_percentile, is_title_template, parse_oom_scores, parse_output_limits, parse_peers,
+    parse_percentiles, parse_save,
 };
 use ochre_base::num::parse_f64;
 use ochre_base::num::{parse_i64, parse_memory};
@@ -31,7 +31,7 @@ pub enum Value {
     Text(Vec<u8>),
     /// A value of [`Kind::MemoryOrPercent`].
     Share(Share),
-    /// A value of [`Kind::Bind`].
+    /// A value of [`Kind::Bind`] or [`Kind::Peers`].
     List(Vec<Vec<u8>>),
     /// A value of [`Kind::Save`].
     Save(Vec<SavePoint>),
@@ -264,6 +264,7 @@ fn parse_many(kind: Kind, words: &[&[u8]], current: Option<&Value>) -> Result<Va
             let words = if words == [b""] { &[] } else { words };
             Value::List(words.iter().map(|w| w.to_vec()).collect())
         }
+        Kind::Peers => Value::List(parse_peers(words)?),
         Kind::Save => Value::Save(parse_save(words)?),
         Kind::OutputLimits => {
             let limits = match current {

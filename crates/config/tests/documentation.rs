@@ -190,6 +190,7 @@ fn value(kind: Kind) -> String {
         Kind::OomScores => "three numbers".into(),
         Kind::Percentiles => "percentiles".into(),
         Kind::HostPort => "host and port".into(),
+        Kind::Peers => "nodes, each as host:port".into(),
         Kind::TitleTemplate => "text with names in braces".into(),
         Kind::Schedule => "`hourly`, `daily`, `weekly`, or seconds".into(),
     }

@@ -155,7 +155,7 @@ fn load_as(
         files,
         loaded: Loaded::default(),
         saves_seen: false,
-        timeout_policy_seen: false,
+        seen: Vec::new(),
         depth: 0,
         includes: 0,
         is_sentinel,
@@ -166,10 +166,16 @@ fn load_as(
     // In a cluster, a result must not be partial unless the user has asked for that.
     if loader.config.boolean(const { crate::table::id("cluster-enabled") }) {
         let fail = Value::Int(1);
-        if !loader.timeout_policy_seen {
+        if !loader.seen.contains(&TIMEOUT_POLICY) {
             loader.config.replace(TIMEOUT_POLICY, fail.clone());
         }
         loader.config.set_default(TIMEOUT_POLICY, fail);
+    }
+
+    for (id, value) in &crate::store::DEFAULTS_WITH_PEERS {
+        if loader.config.has_peers() && !loader.seen.contains(id) {
+            loader.config.replace(*id, value.clone());
+        }
     }
     Ok(loader.loaded)
 }
@@ -180,8 +186,8 @@ struct Loader<'a> {
     loaded: Loaded,
     /// Whether a `save` line has replaced the default save points.
     saves_seen: bool,
-    /// Whether a line has set `search-on-timeout`.
-    timeout_policy_seen: bool,
+    /// The directives that a line has set.
+    seen: Vec<Id>,
     depth: usize,
     /// Files included so far.
     includes: usize,
@@ -279,7 +285,7 @@ impl Loader<'_> {
         if kind == Kind::Save {
             value = self.add_save_points(id, value);
         }
-        self.timeout_policy_seen |= id == TIMEOUT_POLICY;
+        self.seen.push(id);
         self.loaded.notices.retain(|n| n.id != id);
         self.loaded.notices.extend(self.config.admit(id, &value)?);
         self.config.replace(id, value);

@@ -511,6 +511,10 @@ settings! {
         pub diskless_sync_max_replicas: usize = "repl-diskless-sync-max-replicas",
         /// Replicas that must have the data before a reply; 0 for asynchronous replication.
         pub sync_replicas: usize = "min-sync-replicas",
+        /// The nodes of a group that elects by itself, each as `HOST:PORT`; empty for none.
+        pub group_peers: Vec<String> = "group-peers",
+        /// Whether `group-restart` is `automatic`.
+        pub group_restarts: bool = { get!(config, "group-restart", i64) == 1 },
         /// The time that a client waits for a majority of the group, in milliseconds.
         pub sync_timeout_ms: i64 = "sync-timeout",
         /// Healthy replicas required for writes; 0 to disable.

@@ -1,6 +1,7 @@
 //! The typed view of the replica settings.
 
-use super::declare::{choices, settings};
+use super::declare::{choices, get, settings};
+use crate::table::id;
 
 choices! {
     /// The RDB loading mode of a replica (`repl-diskless-load`).
@@ -21,7 +22,12 @@ settings! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct ReplicaSettings from config {
         /// Password for authenticating with the primary; empty for none.
-        pub password: Vec<u8> = "masterauth",
+        /// With `group-peers`, the default user's password is the default.
+        pub password: Vec<u8> = {
+            let is_unset = config.is_default(const { id("masterauth") })
+                && config.is_default(const { id("masteruser") });
+            if is_unset && config.has_peers() { get!(config, "requirepass") } else { get!(config, "masterauth") }
+        },
         /// User for authenticating with the primary; empty for none.
         pub user: Vec<u8> = "masteruser",
         /// Whether data is served while the link to the primary is down.

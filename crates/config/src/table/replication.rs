@@ -89,6 +89,23 @@ pub(super) const ROWS: &[Directive] = &[
     .actions(&["check-group"])
     .denied_while_loading(),
     row(
+        "group-peers",
+        Kind::Peers,
+        "",
+        "All nodes of a group that elects its primary by itself. It makes `min-sync-replicas 1`, \
+         `appendonly yes` and `appendfsync always` the defaults, and `requirepass` the default of \
+         `masterauth`. See docs/group.md.",
+    )
+    .actions(&["check-group"])
+    .denied_while_loading(),
+    row(
+        "group-restart",
+        Kind::Choice(&[("manual", 0), ("automatic", 1)]),
+        "manual",
+        "Whether a group that has lost its majority waits for an operator, or starts again from its \
+         best copy and may lose writes.",
+    ),
+    row(
         "sync-timeout",
         count(100, INT_MAX, "milliseconds"),
         "5000",

@@ -32,7 +32,7 @@ use crate::state::primary_link::Primary;
 use crate::state::replicas::Replica;
 
 /// The replica's address, as a primary to replicate from.
-fn server_of(replica: &Replica) -> Primary {
+pub(super) fn server_of(replica: &Replica) -> Primary {
     let host = replica.ip.trim_matches(['[', ']']).to_owned();
     Primary { host, port: replica.port.load(Ordering::Relaxed) }
 }
@@ -72,6 +72,11 @@ fn end(engine: &Engine, _: &RoleChange<'_>, how: &str) -> bool {
         engine.send_to_all(|| Message::Wake);
     }
     was.is_some()
+}
+
+/// Ends a failover that an election has overtaken. The caller gives the server its new role.
+pub(super) fn give_up(engine: &Engine, role: &RoleChange<'_>) {
+    end(engine, role, "Failover ended by an election");
 }
 
 /// Aborts the failover, even during the handover. Returns false if none is in progress.

@@ -156,7 +156,7 @@ pub fn append(engine: &Engine, term: u64, replicas: &[ConnectedReplica]) {
     group::with(engine, |machine| {
         // The machine may have seen a higher term meanwhile.
         let Some(mut membership) = machine.proposal(replicas).filter(is_due) else { return };
-        if machine.membership().is_none() {
+        if machine.membership().is_none() && engine.cluster.is_on() {
             Arc::make_mut(&mut membership.slots).adopt(&assigned);
         }
 

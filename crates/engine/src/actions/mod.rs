@@ -4,6 +4,7 @@ pub mod acl;
 pub mod backlog;
 pub(crate) mod client_filter;
 pub(crate) mod digest;
+pub mod elector;
 pub mod events;
 pub mod failover;
 pub mod group;

@@ -25,7 +25,7 @@ use ochre_cluster::NodeId;
 use ochre_command::ReplyError;
 use ochre_resp::push_command;
 
-use crate::actions::replication;
+use crate::actions::{group, replication};
 use crate::engine::Engine;
 use crate::host::AskError;
 use crate::state::mailbox::Message;
@@ -150,6 +150,11 @@ fn may_finish(engine: &Engine, stage: &Stage, now_ms: SteadyTime) -> bool {
         // A final save waits for those commands by itself.
         return is_late;
     }
+    // With `group-peers`, a leader hands over first.
+    if !is_late && engine.group.is_on() && group::with(engine, |it| it.awaits_successor()) {
+        return false;
+    }
+
     let end = engine.log.end();
     let cannot_catch_up = |it: &Replica| {
         plant!(AwaitDiverged, return false);

@@ -148,6 +148,9 @@ pub(super) fn replication(server: &Observed, out: &mut Report) {
     if engine.group.is_on() {
         sync_group(server, out);
     }
+    if !settings.group_peers.is_empty() {
+        super::group::add(server, out);
+    }
     if settings.has_primary_port() {
         primary_port(server, out);
     }

@@ -7,6 +7,7 @@
 mod activity;
 mod cache;
 mod durability;
+mod group;
 mod health;
 mod process;
 

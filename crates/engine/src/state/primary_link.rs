@@ -29,6 +29,16 @@ pub struct Primary {
 }
 
 impl Primary {
+    /// The primary of a node of `group-peers` that knows no leader. Redis shows an unknown one this way too.
+    pub fn unknown() -> Self {
+        Self { host: "?".to_owned(), port: 0 }
+    }
+
+    /// Whether this is [`Primary::unknown`].
+    pub fn is_unknown(&self) -> bool {
+        self.port == 0 && self.host == "?"
+    }
+
     /// The error that sends a client with CLIENT CAPA REDIRECT to this primary.
     pub fn redirect(&self) -> String {
         format!("REDIRECT {}:{}", self.host, self.port)

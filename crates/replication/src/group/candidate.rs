@@ -30,7 +30,7 @@ pub(super) struct Candidate {
     starts_at: BootTime,
     pub(super) votes: BTreeMap<NodeId, Vote>,
     /// The end of the wait for all members. It is set once a quorum has voted.
-    waits_until: Option<BootTime>,
+    pub(super) waits_until: Option<BootTime>,
     /// The node that the candidate catches up from.
     source: Option<Address>,
 }
@@ -53,7 +53,7 @@ impl Vote {
 }
 
 impl Candidate {
-    fn is_catching_up(&self) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
         self.source.is_some() || self.waits_until.is_some()
     }
 
@@ -77,6 +77,9 @@ impl Machine {
     pub(super) fn tick_election(&mut self) {
         self.forget_silent_votes();
         let Role::Candidate(candidate) = &self.role else { return };
+        if self.elector.has_stepped_back {
+            return;
+        }
 
         // This node has entered the election's term in another way, so it cannot vote for itself.
         let has_started = candidate.term != 0;
@@ -89,8 +92,12 @@ impl Machine {
         if !has_started && self.facts.now >= candidate.starts_at && self.is_eligible() {
             self.start_election();
         }
-        self.set_source(source);
-        self.time_wait_for_members();
+
+        // A founder keeps its own data, and waits for no members.
+        if self.elector.founds.is_none() {
+            self.set_source(source);
+            self.time_wait_for_members();
+        }
     }
 
     /// Drops the votes of nodes that no longer answer. A win by them would only keep the other voters
@@ -121,7 +128,11 @@ impl Machine {
     /// Whether this node may start an election. A server that was started on a backup has a membership
     /// too, but must leave the live group alone.
     fn is_eligible(&self) -> bool {
-        self.membership.as_ref().is_some_and(|it| it.has(self.me.id) || self.is_known_to_group)
+        self.elector.founds.is_some()
+            || self
+                .membership
+                .as_ref()
+                .is_some_and(|it| it.has(self.me.id) || self.is_known_to_group)
     }
 
     fn start_election(&mut self) {
@@ -148,7 +159,12 @@ impl Machine {
 
     /// A term above all that this node has heard of.
     fn next_term(&self) -> u64 {
-        self.statuses().map(|status| status.current_term).fold(self.me.current_term, u64::max) + 1
+        // A founder needs the votes of other groups' nodes too.
+        let probed = self.fresh_answers().map(|(_, answer)| answer.profile.status);
+        let probed = probed.filter(|it| self.elector.founds.is_some() || !self.is_foreign(it));
+
+        let terms = self.statuses().chain(probed).map(|status| status.current_term);
+        terms.fold(self.me.current_term, u64::max) + 1
     }
 
     /// Handles the response to a vote request for `term`.
@@ -167,6 +183,7 @@ impl Machine {
             // A repeated vote covers the voter's acknowledgements as well as the first one.
             let is_new = candidate.votes.insert(voter.id, Vote::of(voter)).is_none();
             if is_new {
+                self.note_election_progress();
                 self.version += 1;
             }
         } else if voter.current_term >= term {
@@ -282,6 +299,7 @@ impl Machine {
     pub(super) fn log_uncertain_win(&mut self, membership: &Membership) {
         if let Role::Candidate(candidate) = &self.role
             && self.membership.is_some()
+            && self.elector.founds.is_none()
             && !self.has_certain_quorum(candidate, membership)
         {
             let text = "Not all members have voted within sync-timeout. This primary trusts the disk \
@@ -334,6 +352,7 @@ impl Machine {
             term: self.next_term(),
             members: vec![me],
             slots: Default::default(),
+            founding: None,
         };
 
         // A restarted replica may still have its old connection, which comes first.

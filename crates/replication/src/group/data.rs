@@ -105,6 +105,9 @@ impl Machine {
     pub fn adopt(&mut self, membership: Option<Membership>) {
         let had_membership = self.membership.is_some();
         self.membership = membership;
+        self.elector
+            .joins
+            .take_if(|group| self.membership.as_ref().is_some_and(|it| it.group == *group));
         self.version += 1;
 
         match &self.membership {
@@ -126,10 +129,11 @@ impl Machine {
         }
 
         // An older snapshot may lack writes that this node has acknowledged.
+        let own_group = self.membership.as_ref().map(|it| it.group);
         if self.config.min_sync_replicas > 0
-            && let Some(ours) = &self.membership
+            && let Some(group) = self.elector.joins.or(own_group)
         {
-            let Some(theirs) = membership.filter(|it| it.group == ours.group) else { return false };
+            let Some(theirs) = membership.filter(|it| it.group == group) else { return false };
             let mut is_older = theirs.position(offset) < self.position().max(self.me.acknowledged);
             plant!(OlderSnapshot, is_older = false);
             if is_older {

@@ -21,7 +21,7 @@ const APPLIED_BYTES_PER_MS: u64 = 20_000;
 pub(super) struct Leader {
     pub(super) term: u64,
     /// The time at which the term has begun.
-    elected_at: BootTime,
+    pub(super) elected_at: BootTime,
     /// The end of the term's first entry.
     pub(super) first_offset: u64,
     /// The end of the newest membership entry.
@@ -111,7 +111,7 @@ impl Leader {
     }
 
     /// Whether a member has been behind, without any progress, since before `since`.
-    fn is_stalled(&self, id: NodeId, since: BootTime) -> bool {
+    pub(super) fn is_stalled(&self, id: NodeId, since: BootTime) -> bool {
         self.progress.get(&id).is_some_and(|at| *at < since)
     }
 }
@@ -173,6 +173,7 @@ impl Machine {
         }
 
         // A membership is in force as soon as it is in the log.
+        self.log_founding(&membership);
         self.log_change(&membership);
         self.membership = Some(membership);
         self.version += 1;
@@ -182,7 +183,7 @@ impl Machine {
     fn log_change(&mut self, membership: &Membership) {
         let Membership { group, term, ref members, .. } = *membership;
         let old = self.membership.as_ref();
-        if old.is_none() {
+        if old.is_none() && membership.founding.is_none() {
             self.log_lines.push(format!("This primary bootstraps a group named {group}."));
             trace::emit(|| Trace::GroupCreated);
         }
@@ -201,6 +202,7 @@ impl Machine {
         if let Role::Leader(Leader { term, .. }) = self.role {
             self.log_lines.push(format!("This node stops leading term {term}, because {reason}."));
             self.become_candidate(0);
+            self.step_back();
         }
     }
 
@@ -343,7 +345,9 @@ impl Machine {
             return;
         }
         self.me.is_unclean &= self.me.acknowledged.term < leader.term;
-        leader.lease_until = leader.granted_until;
+        if !membership.is_pending() {
+            leader.lease_until = leader.granted_until;
+        }
         plant!(NoLease, leader.lease_until = BootTime::MAX);
 
         // A learner's target moves in steps, so that it can be reached under constant writes.
@@ -414,6 +418,10 @@ impl Machine {
             return None;
         }
 
+        if let Some(completed) = self.completed_founding(membership) {
+            return Some(completed);
+        }
+
         // New addresses come first. They change no quorum.
         let live = self.live_nodes(leader, replicas);
         let mut next = membership.clone();
@@ -427,15 +435,17 @@ impl Machine {
         }
 
         // A learner that has caught up fills a free place.
-        let learner = live.into_iter().find(|it| !membership.has(it.id))?;
+        let learner = live.into_iter().find(|it| !membership.has(it.id) && self.lists(it))?;
         if membership.members.len() < self.config.members() {
             next.members.push(learner);
             return Some(next);
         }
 
-        // Otherwise a failed member makes room for it, if those that remain can commit that change.
+        // Otherwise a failed or unlisted member makes room for it, if those that remain can commit that.
         let now = self.facts.now;
-        let failed = membership.members.iter().position(|it| self.has_failed(leader, it, now))?;
+        let is_dropped = |it: &Member| it.id != self.me.id && !self.lists(it);
+        let failed = membership.members.iter().position(|it| self.has_failed(leader, it, now));
+        let failed = failed.or_else(|| membership.members.iter().position(is_dropped))?;
         let failed = next.members.remove(failed);
         plant!(SwapAtOnce, next.members.push(learner.clone()));
 
@@ -451,8 +461,8 @@ impl Machine {
 
         // A removed member cannot return to a group without a quorum. So the others must have
         // answered after it has failed.
-        (now - confirmed_at < LEASE_MS && self.has_failed(leader, &failed, confirmed_at))
-            .then_some(next)
+        let must_go = is_dropped(&failed) || self.has_failed(leader, &failed, confirmed_at);
+        (now - confirmed_at < LEASE_MS && must_go).then_some(next)
     }
 
     /// The nodes that could be members now, at their present addresses. The leader is listed with each

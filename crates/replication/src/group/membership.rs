@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::Slots;
+use super::founding::PREDECESSORS_MAX;
 
 /// The first word of a membership's text. Alone, it is the entry that ends a group.
 pub const MARK: &str = "ochre-membership";
@@ -101,10 +102,46 @@ pub struct Member {
     pub address: Address,
 }
 
+/// The founding of a group from `group-peers`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Founding {
+    /// The term of the group's first entry. It is above all terms of the predecessors.
+    pub term: u64,
+    /// Not all listed nodes have stored the first entry yet, so the group does not serve.
+    pub is_pending: bool,
+    /// The date of the founding, in Unix seconds.
+    pub unix_s: i64,
+    /// The groups that this one has replaced, the newest first. Writes of theirs may be lost.
+    pub predecessors: Vec<NodeId>,
+}
+
+impl Founding {
+    /// Reads `TERM,PENDING,DATE,PREDECESSOR...`.
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split(',');
+        Some(Self {
+            term: parse_term(fields.next()?)?,
+            is_pending: fields.next()?.parse().ok()?,
+            unix_s: fields.next()?.parse().ok()?,
+            predecessors: fields
+                .take(PREDECESSORS_MAX)
+                .map(NodeId::parse)
+                .collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl fmt::Display for Founding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{},{},{}", self.term, self.is_pending, self.unix_s)?;
+        self.predecessors.iter().try_for_each(|group| write!(f, ",{group}"))
+    }
+}
+
 /// The members of a group, from one entry in the log to the next membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// The group's name, which is the ID of its first leader.
+    /// The group's name, which is made from the ID of its first leader.
     pub group: NodeId,
     /// The term of the leader that wrote the entry. It is 0 on a node whose data has no known
     /// position. Such a node keeps the membership only to find its group.
@@ -113,6 +150,8 @@ pub struct Membership {
     pub members: Vec<Member>,
     /// The group's hash slots, in a cluster.
     pub slots: Arc<Slots>,
+    /// Set if the group was founded from `group-peers`.
+    pub founding: Option<Founding>,
 }
 
 impl Membership {
@@ -124,7 +163,12 @@ impl Membership {
 
         let mut members = Vec::new();
         let mut slots = Slots::default();
+        let mut founding = None;
         for word in words {
+            if let Some(text) = word.strip_prefix("founded=") {
+                founding = Some(Founding::parse(text)?);
+                continue;
+            }
             if let Some((name, value)) = word.split_once('=') {
                 slots.parse_word(name, value)?;
                 continue;
@@ -138,7 +182,13 @@ impl Membership {
             term,
             members,
             slots: slots.into(),
+            founding,
         })
+    }
+
+    /// Whether the group's founding has yet to reach all listed nodes.
+    pub fn is_pending(&self) -> bool {
+        self.founding.as_ref().is_some_and(|founding| founding.is_pending)
     }
 
     /// Whether the node with this ID is a member.
@@ -170,6 +220,7 @@ impl fmt::Display for Membership {
         self.members
             .iter()
             .try_for_each(|member| write!(f, " {}@{}", member.id, member.address))?;
+        self.founding.iter().try_for_each(|founding| write!(f, " founded={founding}"))?;
         self.slots.fmt(f)
     }
 }

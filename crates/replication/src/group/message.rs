@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! -> REPLCONF VOTE request            +yes status, or +no status
+//! -> REPLCONF FOUND request           +yes status, or +no status
 //! -> REPLCONF HEARTBEAT request       +yes status, or +no status
 //! -> REPLCONF capa sync=status        a replica's handshake; a candidate adds `capa catch-up`
 //! -> PSYNC ...                        +CONTINUE or +FULLRESYNC, ending in `sync=grant`; or -NOLEADER
@@ -14,6 +15,7 @@
 use std::fmt;
 
 use super::membership::{Address, NodeId, Position, parse_term};
+use super::{Cause, PEERS_LISTED_MAX};
 
 /// Maximum number of votes that a vote request lists.
 pub(super) const VOTERS_MAX: usize = 32;
@@ -85,7 +87,7 @@ pub struct Request {
     pub kind: RequestKind,
 }
 
-/// The two requests of a primary.
+/// The requests of a primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestKind {
     /// Asks for a vote.
@@ -95,6 +97,13 @@ pub enum RequestKind {
         is_catching_up: bool,
         /// The nodes that have voted in this term already.
         voters: Vec<NodeId>,
+    },
+    /// Asks for a vote to found a new group.
+    Found {
+        /// The reason for the founding.
+        cause: Cause,
+        /// The founder's `group-peers`, sorted.
+        list: Vec<Address>,
     },
     /// Asks to extend the lease.
     Heartbeat {
@@ -112,28 +121,37 @@ impl Request {
     pub fn option(&self) -> &'static str {
         match self.kind {
             RequestKind::Vote { .. } => "VOTE",
+            RequestKind::Found { .. } => "FOUND",
             RequestKind::Heartbeat { .. } => "HEARTBEAT",
         }
     }
 
-    /// Reads the value of REPLCONF VOTE, or else of REPLCONF HEARTBEAT.
-    pub fn parse(is_vote: bool, text: &str) -> Option<Self> {
+    /// Reads the value of an [option](Self::option) of REPLCONF, whose name is in upper case.
+    pub fn parse(option: &str, text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let sender = Status::parse(words.next()?)?;
         let term = parse_term(words.next()?)?;
-        let flag = words.next()?.parse().ok()?;
-        let last = words.next()?;
+        let (first, second) = (words.next()?, words.next()?);
 
-        let kind = if is_vote {
-            let voters = last.split_terminator(',').take(VOTERS_MAX).map(NodeId::parse);
-            RequestKind::Vote { is_catching_up: flag, voters: voters.collect::<Option<_>>()? }
-        } else {
-            let retain_from = words.next()?.parse().ok()?;
-            RequestKind::Heartbeat {
-                is_complete: flag,
-                address: Address::parse(last)?,
-                retain_from,
+        let kind = match option {
+            "VOTE" => {
+                let voters = second.split_terminator(',').take(VOTERS_MAX).map(NodeId::parse);
+                let voters = voters.collect::<Option<_>>()?;
+                RequestKind::Vote { is_catching_up: first.parse().ok()?, voters }
             }
+            "FOUND" => {
+                let list = second.split_terminator(',').take(PEERS_LISTED_MAX).map(Address::parse);
+                RequestKind::Found {
+                    cause: Cause::named(first)?,
+                    list: list.collect::<Option<_>>()?,
+                }
+            }
+            "HEARTBEAT" => RequestKind::Heartbeat {
+                is_complete: first.parse().ok()?,
+                address: Address::parse(second)?,
+                retain_from: words.next()?.parse().ok()?,
+            },
+            _ => return None,
         };
         Some(Self { sender, term, kind })
     }
@@ -146,6 +164,10 @@ impl fmt::Display for Request {
             RequestKind::Vote { is_catching_up, voters } => {
                 write!(f, "{is_catching_up} ")?;
                 voters.iter().try_for_each(|id| write!(f, "{id},"))
+            }
+            RequestKind::Found { cause, list } => {
+                write!(f, "{} ", cause.name())?;
+                list.iter().try_for_each(|entry| write!(f, "{entry},"))
             }
             RequestKind::Heartbeat { is_complete, address, retain_from } => {
                 write!(f, "{is_complete} {address} {retain_from}")
@@ -240,11 +262,12 @@ impl fmt::Display for Identity {
 fn the_messages_of_version_0_1_are_read_also_with_further_fields() {
     const STATUS: &str = "66799bde70774b9d,1,3,5765627a27bdd512,2:2654,77,2:2000,false,16,true";
 
-    for (is_vote, rest) in [(true, "3 true 9456729601f3a5a3,"), (false, "3 true db-0:6379 900")] {
+    let requests = [("VOTE", "3 true 9456729601f3a5a3,"), ("HEARTBEAT", "3 true db-0:6379 900")];
+    for (option, rest) in requests {
         let text = format!("{STATUS} {rest}");
-        let request = Request::parse(is_vote, &text).unwrap();
+        let request = Request::parse(option, &text).unwrap();
         assert_eq!(request.to_string(), text);
-        assert_eq!(Request::parse(is_vote, &format!("{STATUS},new {rest} new")), Some(request));
+        assert_eq!(Request::parse(option, &format!("{STATUS},new {rest} new")), Some(request));
     }
 
     let response = Response::parse(&format!("yes {STATUS},new new")).unwrap();

@@ -24,8 +24,8 @@
 //! Term 0 means "none": no election has begun, a position is unknown, or a link counts for no leader.
 //!
 //! **Differences from Raft.**
-//! - There is no election timer. Sentinel, the cluster or an operator promotes and demotes a server. So
-//!   a leader that steps down is a candidate until it is demoted.
+//! - The election timer is a part of its own (`elector`), and only runs with `group-peers`. Otherwise Sentinel,
+//!   the cluster or an operator promotes and demotes. A leader that steps down is a candidate until then.
 //! - A voter does not refuse a candidate that is behind. The vote counts once the candidate has caught up.
 //! - A candidate raises its term and votes for itself last. As with pre-vote, an isolated node raises no term.
 //! - Entries are applied before they are committed. A full synchronization replaces a conflicting log.
@@ -43,12 +43,16 @@
 
 mod candidate;
 mod data;
+mod elector;
+mod founding;
 mod invariants;
 mod leader;
 mod membership;
 mod message;
 mod peers;
+mod probe;
 mod report;
+mod roster;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -60,13 +64,19 @@ use ochre_base::clock::{BootTime, Millis};
 use ochre_base::rng::Rng;
 
 use self::candidate::Candidate;
+use self::elector::Elector;
+pub use self::elector::{RoleChange, Vitals};
+pub use self::founding::Cause;
 use self::leader::Leader;
 pub use self::leader::{ConnectedReplica, Leadership};
-pub use self::membership::{Address, MARK, Member, Membership, NodeId, Position};
+pub use self::membership::{Address, Founding, MARK, Member, Membership, NodeId, Position};
 pub use self::message::{Identity, PsyncGrant, Request, RequestKind, Response, Status};
 use self::peers::Peer;
 pub use self::peers::{Handshake, NoLeader};
+pub use self::probe::{Digests, Probe, Profile, Stance};
 pub use self::report::{MemberState, Summary};
+use self::roster::Roster;
+pub use self::roster::{ListedNode, PEERS_LISTED_MAX, PeerConfig};
 pub use self::slots::{OpenMove, Party, Slots};
 use self::voter::Voter;
 
@@ -157,6 +167,10 @@ pub struct Machine {
     deposed_at: BootTime,
     /// The last time at which this primary could not tell who the members are, because others had newer data.
     outdated_at: BootTime,
+    roster: Roster,
+    elector: Elector,
+    /// The change of the role that the server's threads have last been woken for.
+    wanted_role: Option<RoleChange>,
     /// Counts the changes on which the server's threads should act at once.
     version: u64,
     /// Lines for the server's log file.
@@ -189,6 +203,9 @@ impl Machine {
             reached_quorum_at: BootTime::default(),
             deposed_at: BootTime::MIN,
             outdated_at: BootTime::MIN,
+            roster: Roster::default(),
+            elector: Elector::default(),
+            wanted_role: None,
             version: 0,
             log_lines: Vec::new(),
             checked: None,
@@ -201,6 +218,10 @@ impl Machine {
         if facts.role_version != before.role_version {
             self.voter.forget_primary();
             self.step_down("its role has changed");
+        }
+
+        if facts.is_primary != before.is_primary {
+            self.reset_elector();
         }
 
         self.update_role();
@@ -255,6 +276,10 @@ impl Machine {
     /// node the leader. `replicas` are the connected replicas.
     pub fn proposal(&self, replicas: &[ConnectedReplica]) -> Option<Membership> {
         match (&self.role, &self.membership) {
+            (Role::Candidate(candidate), _) if self.elector.founds.is_some() => {
+                self.founding_membership(candidate, self.elector.founds?)
+            }
+            (Role::Candidate(_), None) if self.is_self_electing() => None,
             (Role::Candidate(candidate), None) => self.bootstrap_membership(candidate, replicas),
             (Role::Candidate(candidate), Some(membership)) => {
                 self.winning_membership(candidate, membership)

@@ -258,6 +258,10 @@ impl Machine {
         let others = members.filter(|member| member.id != self.me.id);
         let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
         needed.extend(self.catch_up_source().cloned());
+        if matches!(self.role, Role::Candidate(_)) {
+            // A founder needs all listed nodes, and a candidate's own membership may be outdated.
+            needed.extend(self.fresh_answers().map(|(address, _)| address.clone()));
+        }
         // A connection may outlast a long silence, and then no handshake announces the replica again.
         needed.extend(replicas.iter().take(PEERS_MAX).map(|it| it.address.clone()));
 
@@ -332,7 +336,14 @@ impl Machine {
     pub fn request(&self, address: Address) -> Option<Request> {
         let (term, kind) = match &self.role {
             Role::Follower => return None,
-            Role::Candidate(candidate) => (candidate.term, candidate.vote_request()),
+            Role::Candidate(_) if self.elector.has_stepped_back => return None,
+            Role::Candidate(candidate) => match self.elector.founds {
+                Some(cause) => {
+                    let list = self.roster.config.list.clone();
+                    (candidate.term, RequestKind::Found { cause, list })
+                }
+                None => (candidate.term, candidate.vote_request()),
+            },
             Role::Leader(leader) => {
                 let is_complete = self.is_complete();
                 let retain_from = self.retain_from;
@@ -371,12 +382,18 @@ impl Machine {
         }
 
         // A response counts only within the group, and for the ID that has asked.
-        if self.is_foreign(&response.status) || request.sender.id != self.me.id {
+        let is_founding = matches!(request.kind, RequestKind::Found { .. });
+        if (self.is_foreign(&response.status) && !is_founding) || request.sender.id != self.me.id {
             return;
         }
 
         match request.kind {
-            RequestKind::Vote { .. } => self.record_vote(request.term, response),
+            // A vote for a founding is none in an election, nor the reverse.
+            RequestKind::Vote { .. } | RequestKind::Found { .. } => {
+                if is_founding == self.elector.founds.is_some() {
+                    self.record_vote(request.term, response);
+                }
+            }
             RequestKind::Heartbeat { .. } => self.record_heartbeat(request.term, sent_at, response),
         }
     }

@@ -157,6 +157,9 @@ impl Machine {
             return None;
         }
 
+        if let Some(problem) = self.problem() {
+            return Some(problem);
+        }
         if self.has_failed_catch_up && !self.is_loading {
             let text = "This primary could not load the group's data. Its log has the cause. \
                         Promote another member.";

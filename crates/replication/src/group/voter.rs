@@ -20,7 +20,9 @@ pub(super) struct Voter {
     lease_holder: Option<NodeId>,
     withhold_until: BootTime,
     /// The node whose heartbeats are accepted: the primary of this replica, or a newer candidate.
-    supported: Option<NodeId>,
+    pub(super) supported: Option<NodeId>,
+    /// The time of the last heartbeat that was accepted from that node.
+    heard_at: Option<BootTime>,
     /// The term of the newest link to the present primary.
     pub(super) link_term: u64,
     /// The highest term of a heartbeat so far.
@@ -37,7 +39,14 @@ impl Voter {
     /// Withholds the vote from all other nodes, for longer than a lease that begins now.
     pub(super) fn grant_lease(&mut self, to: Option<NodeId>, now: BootTime) {
         self.lease_holder = to;
+        self.heard_at = None;
         self.withhold_until = now + WITHHOLD_VOTES_MS;
+    }
+
+    /// The leader whose heartbeat this node has accepted within the election timeout before `time`.
+    pub(super) fn heard_leader(&self, time: BootTime) -> Option<NodeId> {
+        let is_recent = self.heard_at.is_some_and(|at| time - at < WITHHOLD_VOTES_MS);
+        self.lease_holder.filter(|_| is_recent)
     }
 
     /// Prepares for the terms of another group, which begin at 1 again.
@@ -63,13 +72,18 @@ impl Machine {
     pub fn handle_request(&mut self, request: &Request) -> Option<Response> {
         let status = self.status()?;
         let sender = &request.sender;
-        if sender.id == status.id || sender.group.is_none() || self.is_foreign(sender) {
+        let is_fellow = sender.group.is_some() && !self.is_foreign(sender);
+        let is_founder = matches!(request.kind, RequestKind::Found { .. });
+        if sender.id == status.id || !(is_fellow || is_founder) {
             return Some(Response { is_granted: false, status });
         }
 
         let is_granted = match &request.kind {
             RequestKind::Vote { is_catching_up, voters } => {
                 self.handle_vote_request(sender.id, request.term, *is_catching_up, voters)
+            }
+            RequestKind::Found { cause, list } => {
+                self.handle_founding(sender.id, request.term, *cause, list)
             }
             RequestKind::Heartbeat { is_complete, address, retain_from } => {
                 if request.term >= self.me.current_term {
@@ -134,7 +148,7 @@ impl Machine {
         true
     }
 
-    fn grant_vote(&mut self, candidate: NodeId, term: u64) {
+    pub(super) fn grant_vote(&mut self, candidate: NodeId, term: u64) {
         // A candidate that has failed gets no further time. Otherwise two of them could each keep
         // a part of the voters for ever. No lease rests on a vote alone.
         let has_failed = self.voter.voted_for == Some(candidate)
@@ -152,6 +166,7 @@ impl Machine {
         // A candidate that votes for its rival gives that node time to win.
         if matches!(self.role, Role::Candidate(_)) {
             self.become_candidate(WITHHOLD_VOTES_MS);
+            self.step_back();
         }
     }
 
@@ -178,6 +193,9 @@ impl Machine {
         self.raise_term(term);
         if self.facts.is_primary {
             self.note_leader(term);
+            if term > self.position().term && self.elector.founds.is_none() {
+                self.step_back();
+            }
             return false;
         }
 
@@ -197,6 +215,7 @@ impl Machine {
 
         self.voter.is_group_complete = is_complete;
         self.voter.grant_lease(Some(leader), self.facts.now);
+        self.voter.heard_at = Some(self.facts.now);
         true
     }
 

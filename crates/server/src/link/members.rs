@@ -17,19 +17,18 @@ use std::time::Duration;
 
 use ochre_base::clock::{BootTime, Millis};
 use ochre_config::Settings;
-use ochre_engine::actions::{backlog, group, membership};
+use ochre_engine::actions::{backlog, elector, group, membership};
 use ochre_engine::cluster::slot_membership::SlotKeeper;
 use ochre_engine::engine::Engine;
-use ochre_engine::state::group::config_of;
+use ochre_engine::state::group::{config_of, peer_config_of};
 use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::Primary;
-use ochre_os::net::resolve;
 use ochre_os::sync::Mutex;
 use ochre_replication::group::{Address, Machine, Response};
 use ochre_resp::push_command;
 
-use super::Services;
 use super::node::{self, NodeClient, NodeError};
+use super::{Services, locate};
 use crate::process::{instance, log, reason};
 
 /// The longest time between two polls of the state machine.
@@ -56,6 +55,9 @@ struct SwitchState {
 pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &Settings) {
     let mut switch = services.group.0.lock();
     switch.is_wanted = settings.sync_replicas > 0;
+    if switch.is_wanted || engine.group.is_on() {
+        group::with(engine, |machine| machine.configure_peers(peer_config_of(settings)));
+    }
     if switch.is_wanted {
         membership::switch_on(engine, config_of(settings));
         if is_malformed(&settings.replica.announce_ip) {
@@ -72,6 +74,7 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
         services,
         links: BTreeMap::new(),
         cluster_threads: None,
+        timer_thread: None,
         has_disk_error: false,
     };
     match instance::spawn("group", move || driver.run()) {
@@ -85,6 +88,10 @@ pub(crate) fn configure(engine: &'static Engine, services: Services, settings: &
 
 /// This server's address for a node that is connected to it at `local_ip`.
 fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
+    if let Some(name) = group::with(engine, |machine| machine.name().cloned()) {
+        return name;
+    }
+
     let settings = &engine.settings();
     let announced = &settings.replica.announce_ip;
     let host = if announced.is_empty() || is_malformed(announced) { local_ip } else { announced };
@@ -104,6 +111,8 @@ struct Driver {
     links: BTreeMap<Address, Arc<AtomicBool>>,
     /// Set once the threads `group-slots` and `group-rejoin` run. They end when this is dropped.
     cluster_threads: Option<Arc<()>>,
+    /// Set while the thread `group-timer` runs. It ends when this is dropped.
+    timer_thread: Option<Arc<()>>,
     has_disk_error: bool,
 }
 
@@ -131,6 +140,10 @@ impl Driver {
 
     fn step(&mut self) {
         let engine = self.engine;
+        if self.keep_timer() {
+            elector::change_role(engine);
+        }
+
         let replicas =
             membership::connected_replicas(engine, |ip| own_address(engine, self.services, ip));
         group::with(engine, |machine| machine.tick(&replicas));
@@ -193,6 +206,24 @@ impl Driver {
         }
     }
 
+    /// Runs the election timer while `group-peers` is set. Returns whether it is.
+    fn keep_timer(&mut self) -> bool {
+        let Self { engine, services, .. } = *self;
+        if !group::with(engine, |machine| machine.is_self_electing()) {
+            self.timer_thread = None;
+            return false;
+        }
+
+        if self.timer_thread.is_none() {
+            let owner = Arc::new(());
+            let weak = Arc::downgrade(&owner);
+            let run = move || super::probes::run_timer(engine, &services.listening.tls, &weak);
+            // After a failure, the next step tries again.
+            self.timer_thread = instance::spawn("group-timer", run).ok().map(|()| owner);
+        }
+        true
+    }
+
     fn start_cluster_threads(&mut self) {
         let Self { engine, services, .. } = *self;
         if self.cluster_threads.is_some() || !engine.cluster.is_on() {
@@ -219,7 +250,7 @@ impl Driver {
         link.retry_now();
         let leader = Primary { host: leader.host, port: leader.port };
         let may_turn = self.engine.group.has_group_data() && !self.engine.cluster.is_on();
-        if may_turn && !is_same_server(&primary, &leader) {
+        if may_turn && !is_same_server(self.engine, &primary, &leader) {
             membership::turn_to(self.engine, leader, version);
         }
     }
@@ -247,10 +278,10 @@ fn keep_nodes(engine: &Engine, services: Services, owner: &Weak<()>) {
     }
 }
 
-fn is_same_server(one: &Primary, other: &Primary) -> bool {
-    let addresses = |it: &Primary| Vec::from_iter(resolve(&it.host, it.port).into_iter().flatten());
-    if one == other {
-        return true;
+fn is_same_server(engine: &Engine, one: &Primary, other: &Primary) -> bool {
+    let addresses = |it: &Primary| locate(engine, &it.host, it.port).unwrap_or_default();
+    if one == other || one.is_unknown() {
+        return one == other;
     }
     let others = addresses(other);
     addresses(one).iter().any(|address| others.contains(address))
@@ -326,7 +357,7 @@ impl PeerLink {
         if !is_expected && sent_at - self.resolved_at > LOOKUP_PERIOD_MS {
             self.resolved_at = sent_at;
             let remote = client.client.stream().socket().peer_addr().map_err(NodeError::Socket)?;
-            if resolve(&self.address.host, self.address.port)
+            if locate(engine, &self.address.host, self.address.port)
                 .is_ok_and(|all| !all.contains(&remote))
             {
                 return Ok(());

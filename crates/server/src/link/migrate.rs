@@ -17,6 +17,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::migrate_round::{Broken, Login, Round, Target, TargetError};
 use ochre_net::client::{Stream, is_silence};
 use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
-use ochre_os::net::{Socket, resolve};
+use ochre_os::net::Socket;
 use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::{instance, log, reason};
@@ -273,10 +274,22 @@ pub(super) fn dial(
     port: u16,
     timeout: Duration,
 ) -> Result<Stream, DialError> {
+    let addresses = super::locate(engine, host, port).map_err(DialError::Resolve)?;
+    dial_at(engine, tls, host, &addresses, timeout)
+}
+
+/// Connects to the first of `addresses` that accepts. TLS verifies the name `host`.
+pub(super) fn dial_at(
+    engine: &Engine,
+    tls: Option<&Tls>,
+    host: &str,
+    addresses: &[SocketAddr],
+    timeout: Duration,
+) -> Result<Stream, DialError> {
     let runtime = engine.runtime();
     let source = runtime.settings.bind_source.as_deref();
     let mut failure = DialError::NoAddress;
-    for address in resolve(host, port).map_err(DialError::Resolve)? {
+    for &address in addresses {
         match Socket::connect(address, source, timeout) {
             Ok(tcp) => {
                 // A failure only slows down small migrations.

@@ -5,6 +5,7 @@
 //! - [`safety_copy`]: keeps a copy of data that the primary may lack;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`members`]: to the other nodes of a synchronous group;
+//! - [`probes`]: to the nodes of `group-peers`, with the election timer;
 //! - [`rejoin`]: to a group's cluster node that has lost its volume;
 //! - [`relay`]: the heartbeats of `primary-port`, to the primary;
 //! - [`migrate`]: to targets of MIGRATE;
@@ -20,6 +21,7 @@ pub(crate) mod gather;
 pub(crate) mod members;
 pub(crate) mod migrate;
 pub(crate) mod node;
+mod probes;
 mod pseudo_client;
 mod rejoin;
 pub(crate) mod relay;
@@ -29,10 +31,12 @@ mod safety_copy;
 mod transfer;
 
 use std::io;
+use std::net::SocketAddr;
 
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::lazyfree::{self, LazyFree};
+use ochre_os::net::resolve;
 
 use self::members::GroupSwitch;
 use crate::persist::aof::Aof;
@@ -61,6 +65,11 @@ impl Services {
             port => port,
         }
     }
+}
+
+/// The addresses of another server. For a node of `group-peers`, that is the one at which it has answered.
+fn locate(engine: &Engine, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    engine.group.addresses.proven(host, port).map_or_else(|| resolve(host, port), |it| Ok(vec![it]))
 }
 
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its

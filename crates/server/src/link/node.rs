@@ -1,6 +1,7 @@
 //! A blocking connection to the client port of another node of the cluster or the group.
 
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ochre_cluster::NodeId;
@@ -10,11 +11,11 @@ use ochre_config::snapshot::ReplicaSettings;
 use ochre_engine::cluster::moves::SILENT;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::AskError;
-use ochre_net::client::Client;
+use ochre_net::client::{Client, Stream};
 use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
-use super::migrate::{DialError, dial};
+use super::migrate::{DialError, dial, dial_at};
 use crate::process::reason;
 use crate::sockets::tls::Tls;
 
@@ -122,10 +123,25 @@ impl NodeClient {
         port: u16,
         timeout: Duration,
     ) -> Result<Self, NodeError> {
-        let login = login_command(&engine.settings());
         let stream = dial(engine, tls, host, port, timeout).map_err(NodeError::Dial)?;
+        Self::log_in(engine, stream, timeout)
+    }
+
+    /// Like [`NodeClient::dial`], for a host whose addresses are known.
+    pub(super) fn dial_at(
+        engine: &Engine,
+        tls: Option<&Tls>,
+        host: &str,
+        addresses: &[SocketAddr],
+        timeout: Duration,
+    ) -> Result<Self, NodeError> {
+        let stream = dial_at(engine, tls, host, addresses, timeout).map_err(NodeError::Dial)?;
+        Self::log_in(engine, stream, timeout)
+    }
+
+    fn log_in(engine: &Engine, stream: Stream, timeout: Duration) -> Result<Self, NodeError> {
         let mut client = Self { client: Client::new(stream) };
-        if let Some(login) = login {
+        if let Some(login) = login_command(&engine.settings()) {
             client.ask(&login, timeout).map_err(|error| NodeError::Login(Box::new(error)))?;
         }
         Ok(client)

@@ -44,7 +44,7 @@ pub(crate) fn start(engine: &'static Engine, tls: &'static Tls) {
     // The version is read first, so that it is outdated if the primary changes in between.
     let role_version = engine.primary_link.version();
     let Some(primary) = engine.primary_link.primary() else { return };
-    if !engine.primary_port.begin_link(role_version) {
+    if primary.is_unknown() || !engine.primary_port.begin_link(role_version) {
         return;
     }
 

@@ -27,9 +27,9 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LinkState, Primary};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::client::Stream;
-use ochre_os::net::{Socket, resolve};
+use ochre_os::net::Socket;
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
-use ochre_replication::group::Machine;
+use ochre_replication::group::{Address, Machine};
 use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::Lineage;
 use ochre_replication::link::{Failure, ReplicaHandshake};
@@ -96,6 +96,9 @@ impl LinkThread {
                 self.down_since_ms = self.now_ms();
             }
 
+            if primary.is_unknown() {
+                continue;
+            }
             if engine.primary_link.is_halted() {
                 pause = SUSPENDED_POLL_INTERVAL;
                 continue;
@@ -239,7 +242,7 @@ impl LinkThread {
         let source = engine.settings().bind_source.clone();
         let connect_timeout =
             if engine.group.is_on() { GROUP_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-        let tcp = connect(primary, source.as_deref(), connect_timeout)?;
+        let tcp = connect(engine, primary, source.as_deref(), connect_timeout)?;
 
         // Connecting can take seconds, so the settings are read again.
         let runtime = engine.runtime();
@@ -266,7 +269,7 @@ impl LinkThread {
     ) -> Result<ReplicaHandshake, LinkError> {
         let LinkContext { engine, services, .. } = self.context;
         let keeps_data = self.would_keep_data(settings);
-        let group_status = group::with(engine, |machine| machine.status());
+        let group_status = group::with(engine, |machine| machine.handshake_status());
 
         // If the node has a new ID, the old one must leave `sync.id` before a full synchronization
         // replaces the data that it has acknowledged.
@@ -285,9 +288,14 @@ impl LinkThread {
 
         let replica = &settings.replica;
         let non_empty = |text: &[u8]| (!text.is_empty()).then(|| text.to_vec());
-        Ok(ReplicaHandshake {
+        let name = group::with(engine, |machine| machine.name().cloned());
+        let Address { host, port } = name.unwrap_or_else(|| Address {
+            host: replica.announce_ip.clone(),
             port: services.announced_port(settings),
-            ip: Some(replica.announce_ip.clone()).filter(|ip| !ip.is_empty()),
+        });
+        Ok(ReplicaHandshake {
+            port,
+            ip: Some(host).filter(|host| !host.is_empty()),
             user: non_empty(&replica.user),
             password: non_empty(&replica.password),
             version: ochre_config::VALKEY,
@@ -356,12 +364,13 @@ fn stream_offer(settings: &Settings) -> Offer {
 }
 
 fn connect(
+    engine: &Engine,
     primary: &Primary,
     source: Option<&str>,
     timeout: Duration,
 ) -> Result<Socket, LinkError> {
     let mut failure = LinkError::NoAddress;
-    for address in resolve(&primary.host, primary.port)? {
+    for address in super::locate(engine, &primary.host, primary.port)? {
         match Socket::connect(address, source, timeout) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = LinkError::Unreachable(error),

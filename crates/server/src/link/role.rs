@@ -13,7 +13,10 @@ pub(crate) fn take_primary(engine: &'static Engine) {
     if let Value::HostPort(Some((host, port))) = configured {
         let host = String::from_utf8_lossy(&host).into_owned();
         engine.primary_link.follow(Primary { host, port });
+    } else if !engine.settings().group_peers.is_empty() {
+        engine.primary_link.follow(Primary::unknown());
     }
+
     // A cluster replica must load its file as a replica, or it needs a full synchronization.
     let view = engine.cluster.handle().map(|handle| handle.view());
     if let Some(node) = view.as_ref().and_then(|view| view.my_primary()) {

@@ -26,6 +26,7 @@ use ochre_replication::group::{Identity, Machine, Membership};
 
 use super::aof::Aof;
 use super::aof::directory::Directory;
+use super::home::HomeFile;
 use crate::process::{log, reason};
 
 pub(super) const NAME: &str = "sync.id";
@@ -39,6 +40,8 @@ pub(crate) struct IdentityFile {
     /// Held while the file changes. Acknowledgements do not take it.
     writing: Mutex<()>,
     state: Mutex<State>,
+    /// It changes at the same moments as this file.
+    home: HomeFile,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -173,6 +176,7 @@ impl IdentityFile {
             }
         }
         *self.state.lock() = state;
+        self.home.start(engine);
         group::with(engine, |machine| machine.start(stored.map(|stored| stored.identity)));
         Ok(())
     }
@@ -196,6 +200,7 @@ impl IdentityFile {
     /// Brings the file up to date. The term in it becomes at least `term`.
     pub(crate) fn store(&self, engine: &Engine, aof: &Aof, term: u64) -> io::Result<()> {
         let _writing = self.writing.lock();
+        self.home.store(engine)?;
         let state = *self.state.lock();
         let stored = group::with(engine, |machine| Stored::of(machine, ALWAYS));
         let Some(mut stored) = stored else { return Ok(()) };
@@ -258,6 +263,9 @@ impl IdentityFile {
     /// Ends the node's part in its group, and leaves its identity for the next process.
     pub(crate) fn close(&self, engine: &Engine) {
         let _writing = self.writing.lock();
+        if let Err(error) = self.home.store(engine) {
+            log::warning(&format!("Cannot update {error}"));
+        }
         let stored = group::with(engine, |machine| {
             let stored = Stored::of(machine, CLOSED);
             machine.retire();

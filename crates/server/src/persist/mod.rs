@@ -18,6 +18,7 @@ pub(crate) mod aof;
 pub(crate) mod backup;
 mod capture;
 mod copies;
+pub(crate) mod home;
 pub(crate) mod identity;
 mod ignored;
 pub(crate) mod keep;

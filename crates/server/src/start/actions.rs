@@ -101,6 +101,15 @@ pub(super) enum Cause {
     SlotsMove,
     #[error("set it to 0 first, and wait until INFO shows no sync_state")]
     GroupIsOn,
+    #[error("group-peers cannot be used by a sentinel or in a cluster. Remove it")]
+    PeersInOtherMode,
+    #[error(
+        "group-peers needs a min-sync-replicas above 0. On running servers, ochre-cli --group create \
+         sets both, and ochre-cli --group leave ends the group"
+    )]
+    PeersWithoutQuorum,
+    #[error("with this min-sync-replicas, group-peers must list at least {0} nodes")]
+    TooFewPeers(usize),
     #[error(
         "primary-port cannot be used by a sentinel or in a cluster. Remove it, and tls-primary-port"
     )]
@@ -238,8 +247,21 @@ pub(super) fn run_at_start(
     open_console(&change)
 }
 
-/// Refuses a value of `min-sync-replicas` that cannot take effect now.
+/// Refuses a `group-peers` that cannot work with the other settings.
+pub(super) fn validate_peers(engine: &Engine, settings: &Settings) -> Result<(), Cause> {
+    let needed = 2 * settings.sync_replicas + 1;
+    match settings.group_peers.len() {
+        0 => Ok(()),
+        _ if settings.cluster.enabled || engine.is_sentinel() => Err(Cause::PeersInOtherMode),
+        _ if settings.sync_replicas == 0 => Err(Cause::PeersWithoutQuorum),
+        listed if listed < needed => Err(Cause::TooFewPeers(needed)),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a value of `min-sync-replicas` or `group-peers` that cannot take effect now.
 fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
+    validate_peers(engine, settings)?;
     if [0, engine.settings().sync_replicas].contains(&settings.sync_replicas) {
         return Ok(Undo::RunAgain);
     }

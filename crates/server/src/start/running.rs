@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use ochre_base::trace::{self, Trace};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
-use ochre_engine::actions::{acl, membership};
+use ochre_engine::actions::{acl, elector, membership};
 use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots, note_foreign_data};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
@@ -28,7 +28,7 @@ use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, recovery_files};
 use crate::persist::backup::Backups;
 use crate::persist::identity::IdentityFile;
-use crate::persist::{identity, keep, leftovers, load, restore};
+use crate::persist::{home, identity, keep, leftovers, load, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
@@ -266,6 +266,7 @@ impl Running {
     }
 
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {
+        super::actions::validate_peers(self.engine, settings)?;
         super::actions::validate_primary_port(self.engine, settings)?;
 
         let listening = &self.shared.listening;
@@ -337,6 +338,7 @@ impl Running {
         // With `--recover-from`, the files in `dir` may be those of a running server.
         let mut spare_snapshots = Vec::new();
         if recovery.from.is_none() {
+            home::check_before_load(settings)?;
             spare_snapshots = leftovers::remove(settings);
             identity::check_before_load(settings, recovery.until.is_some())
                 .map_err(identity_error)?;
@@ -452,7 +454,11 @@ fn join_group(engine: &Engine, shared: &Shared) -> anyhow::Result<()> {
         let _all = engine.shards.lock_all();
         membership::end_group(engine);
     }
-    shared.identity.start(engine).map_err(identity_error)
+    shared.identity.start(engine).map_err(identity_error)?;
+    if engine.group.is_on() {
+        elector::ignore_replicaof(engine);
+    }
+    Ok(())
 }
 
 /// Keeps a copy of the loaded data if startup is about to delete some of its keys.

@@ -1,4 +1,4 @@
-//! The FAILOVER command.
+//! The FAILOVER command. With FOUND, a node of `group-peers` stands as the founder of a new group.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::{ReplyError, Result};
 
-use crate::actions::failover;
+use crate::actions::{failover, group};
 use crate::context::Context;
 use crate::request::admit;
 use crate::state::failover::FailoverRequest;
@@ -38,6 +38,16 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
             return Err(ReplyError::fixed("ERR No failover in progress."));
         }
         cx.worker.take_role(engine);
+        cx.reply().ok();
+        return Ok(());
+    }
+
+    if let [_, word] = args
+        && is(word, "found")
+    {
+        let found = group::with(engine, |machine| machine.found());
+        found.map_err(|why| ReplyError::new(format!("ERR {why}")))?;
+        engine.host.log("FAILOVER FOUND requested");
         cx.reply().ok();
         return Ok(());
     }

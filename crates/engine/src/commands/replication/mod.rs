@@ -144,7 +144,7 @@ pub const COMMANDS: &[SessionRow] = &[
         failover::failover,
         "6.2.0",
         "Promotes a replica, and demotes this primary.",
-        "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
+        "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [FOUND]",
     )
     .cluster_error(
         "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",

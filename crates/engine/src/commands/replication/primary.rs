@@ -291,15 +291,10 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         return Err(SYNTAX);
     }
 
-    if let [_, word, request] = args
-        && (is(word, "vote") || is(word, "heartbeat"))
+    if let [_, word, text] = args
+        && let Some(result) = votes::handle_option(cx, word, text)
     {
-        return votes::answer(cx, is(word, "vote"), request);
-    }
-    if let [_, word, question] = args
-        && is(word, "move")
-    {
-        return votes::answer_about_move(cx, question);
+        return result;
     }
 
     let mut is_silent = false;

@@ -8,7 +8,7 @@ use ochre_command::args::is;
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::failover::update_replicaof;
-use crate::actions::replication;
+use crate::actions::{group, replication};
 use crate::context::Context;
 use crate::request::admit::{self, HandlerResult, Scope};
 use crate::request::commit::commit;
@@ -60,6 +60,9 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         return Err(loading_error(cx.runtime().settings.compat));
     }
 
+    if engine.group.is_on() {
+        group::with(engine, |machine| machine.obey_operator());
+    }
     update_replicaof(engine, target.as_ref());
     match target {
         Some(target) => {

@@ -1,12 +1,17 @@
-//! The commands of synchronous replication: REPLCONF VOTE, HEARTBEAT and MOVE, the group's part of
+//! The commands of synchronous replication: REPLCONF VOTE, FOUND, HEARTBEAT, PEER and MOVE, the group's part of
 //! PSYNC, and memberships in the stream.
 
+use std::net::SocketAddr;
+
+use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
-use ochre_replication::group::{Address, Handshake, MARK, Membership, NoLeader, Party, Request};
+use ochre_replication::group::{
+    Address, Handshake, MARK, Membership, NoLeader, Party, Probe, Request, RequestKind,
+};
 use ochre_replication::lineage::Relation;
 
-use crate::actions::{group, history};
+use crate::actions::{elector, group, history};
 use crate::cluster::slot_membership::has_move;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -16,16 +21,63 @@ use crate::state::mailbox::Message;
 use crate::state::replicas::{GroupLink, Replica};
 use crate::worker::Source;
 
-/// Handles REPLCONF VOTE, or else REPLCONF HEARTBEAT.
-pub(super) fn answer(cx: &mut Context<'_>, is_vote: bool, text: &[u8]) -> Result {
+const TAKES_NO_PART: ReplyError =
+    ReplyError::fixed("ERR This server is loading, or has min-sync-replicas 0");
+
+/// Handles an option of REPLCONF that belongs to a group. Returns `None` for any other.
+pub(super) fn handle_option(cx: &mut Context<'_>, option: &[u8], text: &[u8]) -> Option<Result> {
+    if let Some(option) = ["VOTE", "FOUND", "HEARTBEAT"]
+        .into_iter()
+        .find(|it| option.eq_ignore_ascii_case(it.as_bytes()))
+    {
+        return Some(answer(cx, option, text));
+    }
+    if is(option, "peer") {
+        return Some(answer_probe(cx, text));
+    }
+    is(option, "move").then(|| answer_about_move(cx, text))
+}
+
+/// Handles REPLCONF PEER, the probe of a node with `group-peers`.
+fn answer_probe(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let engine = cx.engine;
-    let request = str::from_utf8(text).ok().and_then(|text| Request::parse(is_vote, text));
+    let probe = str::from_utf8(text).ok().and_then(Probe::parse).ok_or(SYNTAX)?;
+    let settings = &cx.runtime().settings;
+    if !engine.group.is_on() {
+        return Err(ReplyError::fixed("ERR It has no group-peers"));
+    }
+    // The election timer does not run here, but a node that moves over needs the answer.
+    if settings.group_peers.is_empty() {
+        elector::tick(engine, None);
+    }
+
+    // This server will send its password to the announced address, so only its own user may name one.
+    let own_user =
+        if settings.replica.user.is_empty() { &b"default"[..] } else { &settings.replica.user };
+    if let Some(name) = &probe.name
+        && let Ok(sender) = cx.session.info.addr.parse::<SocketAddr>()
+        && cx.session.access.user().is_some_and(|user| *user.name == *own_user)
+    {
+        engine.group.addresses.announce(name, SocketAddr::new(sender.ip(), name.port));
+    }
+
+    let profile = group::with(engine, |machine| machine.profile(Some(probe.digests)));
+    let profile = profile.ok_or(ReplyError::fixed("LOADING It is starting or stopping"))?;
+    cx.session.info.set_flag(FLAG_GROUP_LINK, true);
+    cx.reply().bulk(profile.to_string());
+    Ok(())
+}
+
+/// Handles REPLCONF VOTE, FOUND or HEARTBEAT.
+fn answer(cx: &mut Context<'_>, option: &str, text: &[u8]) -> Result {
+    let engine = cx.engine;
+    let request = str::from_utf8(text).ok().and_then(|text| Request::parse(option, text));
     let request = request.ok_or(SYNTAX)?;
     let Some(answer) = group::with(engine, |machine| machine.handle_request(&request)) else {
-        return Err(ReplyError::fixed("ERR This server is loading, or has min-sync-replicas 0"));
+        return Err(TAKES_NO_PART);
     };
     cx.session.info.set_flag(FLAG_GROUP_LINK, true);
-    if is_vote && answer.is_granted {
+    if answer.is_granted && !matches!(request.kind, RequestKind::Heartbeat { .. }) {
         let failed = |error| ReplyError::new(format!("MISCONF Cannot store the vote: {error}"));
         engine.host.store_identity(engine).map_err(failed)?;
     }
@@ -35,7 +87,7 @@ pub(super) fn answer(cx: &mut Context<'_>, is_vote: bool, text: &[u8]) -> Result
 
 /// Handles `REPLCONF MOVE "PARTY NAME"`. The reply is 1 if this group's committed membership has that
 /// move, and 0 if it never will.
-pub(super) fn answer_about_move(cx: &mut Context<'_>, question: &[u8]) -> Result {
+fn answer_about_move(cx: &mut Context<'_>, question: &[u8]) -> Result {
     let (party, name) =
         str::from_utf8(question).ok().and_then(|it| it.split_once(' ')).ok_or(SYNTAX)?;
     let answer = has_move(cx.engine, Party::parse(party).ok_or(SYNTAX)?, name);

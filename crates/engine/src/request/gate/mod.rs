@@ -82,6 +82,7 @@ const RULES: &[Rule] = &[
     rule(script::out_of_memory,     SCRIPT,                 |cx| cx.worker.is_out_of_memory),
     rule(checks::loading,           CLIENT,                 may_load),
     rule(sync::missing_database,    CLIENT | EXEC | SCRIPT, |cx| cx.worker.is_in_group()),
+    rule(sync::elected_role,        CLIENT | EXEC,          |cx| cx.worker.is_in_group()),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
     rule(checks::no_database,       STREAM | EXEC,          |cx| cx.session.db >= cx.runtime().databases),
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.pauses_any()),

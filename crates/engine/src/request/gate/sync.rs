@@ -13,7 +13,7 @@ use ochre_command::spec::{Flags, Group, Special};
 
 use super::checks::{any_command, may_write, refuse_if};
 use super::{Request, Stop, Verdict};
-use crate::actions::group;
+use crate::actions::{elector, group};
 use crate::context::Context;
 use crate::state::clients::{FLAG_GROUP_LINK, FLAG_UNPROVEN, SENTINEL_PREFIX};
 use crate::state::group::view::GroupView;
@@ -53,6 +53,16 @@ pub(super) fn missing_database(cx: &mut Context<'_>, request: &Request<'_>) -> V
     refuse_if(
         is_logged && db >= cx.worker.writable_databases(),
         "ERR DB index is out of range on a member of the group",
+    )
+}
+
+/// Refuses REPLICAOF in a group that elects by itself. That happens when the command is queued, so the whole
+/// transaction of a leftover sentinel aborts, with its CLIENT KILL and CONFIG REWRITE.
+pub(super) fn elected_role(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    refuse_if(
+        request.row.spec.flags.contains(Flags::CHANGES_ROLE)
+            && elector::has_elected_role(cx.engine),
+        "ERR REPLICAOF not allowed with group-peers. Use FAILOVER, or ochre-cli --group leave.",
     )
 }
 

@@ -4,6 +4,7 @@
 //! All of the group's state is in this directory:
 //!
 //! - [`Group`]: what all threads share;
+//! - [`addresses`]: where the nodes of `group-peers` are;
 //! - [`leader_term`]: the lease and the commit offset of one term, and the output that waits for it;
 //! - `last_changes`: the offset of the last write to each shard, which is all that a read waits for;
 //! - `view`: one worker's copy of what its commands need.
@@ -11,6 +12,7 @@
 //! Locks: the machine's comes after the shards, the AOF and the lineage, and before the log. Nothing
 //! slow happens under it, so heartbeats are answered during a slow command or a slow fsync.
 
+pub mod addresses;
 pub(crate) mod last_changes;
 pub mod leader_term;
 pub(crate) mod view;
@@ -26,8 +28,9 @@ use ochre_cluster::output::PubSub;
 use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_os::sync::{Condvar, Mutex};
-use ochre_replication::group::{Config, Machine, Membership};
+use ochre_replication::group::{Address, Config, Digests, Machine, Membership, PeerConfig};
 
+use self::addresses::AddressBook;
 use self::last_changes::LastChanges;
 use self::leader_term::{CommitPoint, LeaderTerm};
 use super::config::databases_of;
@@ -48,6 +51,17 @@ pub struct Group {
     pub(crate) held_messages: Mutex<VecDeque<HeldMessage>>,
     /// The slots of CLUSTER ADDSLOTS that the leader has not looked at yet.
     pub(crate) added_slots: Mutex<SlotSet>,
+    /// The addresses of the nodes of `group-peers`.
+    pub addresses: AddressBook,
+    pub(crate) digests: Mutex<KnownDigests>,
+}
+
+/// The digests of this server's settings.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct KnownDigests {
+    /// The versions of the directives and of the users that they were computed from.
+    pub(crate) versions: Option<(u64, u64)>,
+    pub(crate) digests: Digests,
 }
 
 /// A published message that other cluster nodes must not see yet.
@@ -69,19 +83,42 @@ pub fn config_of(settings: &Settings) -> Config {
     }
 }
 
+/// The directives that the election timer uses.
+pub fn peer_config_of(settings: &Settings) -> PeerConfig {
+    let mut list = Vec::from_iter(settings.group_peers.iter().filter_map(|it| Address::parse(it)));
+    list.sort();
+
+    let replica = &settings.replica;
+    let own_port = if settings.tls.replication { settings.tls.port } else { settings.port };
+    let port = if replica.announce_port == 0 { own_port } else { replica.announce_port };
+    let announced = Address { host: replica.announce_ip.clone(), port };
+    PeerConfig {
+        list,
+        announced: Some(announced).filter(|it| !it.host.is_empty()),
+        priority: replica.priority,
+        restarts: settings.group_restarts,
+        sentinel_port: 0,
+    }
+}
+
 impl Group {
     /// `run_id` is the random ID of this process.
     pub(crate) fn new(settings: &Settings, loops: usize, shards: usize, run_id: &str) -> Self {
         let seed = ochre_base::hash::key_of(run_id.as_bytes());
+        let mut machine = Machine::new(config_of(settings), seed);
+        machine.configure_peers(peer_config_of(settings));
+
         Self {
             on: (settings.sync_replicas > 0).into(),
-            machine: Mutex::new(Machine::new(config_of(settings), seed)),
+            machine: Mutex::new(machine),
             changed: Condvar::default(),
             leader_term: Mutex::default(),
             last_changes: LastChanges::new(shards),
             waiting_loops: (0..loops).map(|_| false.into()).collect(),
             held_messages: Mutex::default(),
             added_slots: Mutex::default(),
+            addresses: AddressBook::default(),
+            digests: Mutex::default(),
         }
     }
 

@@ -1,0 +1,255 @@
+//! The nodes of `group-peers`, and what each has last answered (rules 31 and 39).
+//!
+//! Every node probes every entry of its list, and each member that the list lacks. That is how it finds
+//! its own entry, its leader, and the state of the others. The answers only decide what to try. No write
+//! depends on them, because votes and acknowledgements count by ID.
+//!
+//! Failure: stale DNS can lead a probe to another node. So an answer counts only if the node does not
+//! know itself by another name.
+
+use std::collections::BTreeMap;
+
+use ochre_base::clock::{BootTime, Millis};
+
+use super::{Address, Digests, Machine, Member, NodeId, Probe, Profile, Role, Stance};
+
+/// Maximum number of entries in `group-peers`. Each costs a thread on each node.
+pub const PEERS_LISTED_MAX: usize = 9;
+/// The age up to which an answer describes the present.
+const FRESH_MS: Millis = 1500;
+
+/// The directives of a group that elects by itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PeerConfig {
+    /// `group-peers`, sorted. If it is empty, Sentinel, the cluster or an operator promotes.
+    pub list: Vec<Address>,
+    /// The address that `replica-announce-ip` gives this node, if it is set.
+    pub announced: Option<Address>,
+    /// `replica-priority`.
+    pub priority: u64,
+    /// `group-restart automatic`.
+    pub restarts: bool,
+    /// `sentinel-port`; 0 for none.
+    pub sentinel_port: u16,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    pub(super) config: PeerConfig,
+    /// This node's entry. It stays when the list drops it, until the node has been replaced.
+    pub(super) name: Option<Address>,
+    pub(super) entries: BTreeMap<Address, Entry>,
+}
+
+/// The result of the probes of one address.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    /// The newest answer of another node.
+    answer: Option<Answer>,
+    /// The last probe has reached this process.
+    pub(super) is_me: bool,
+    /// The reason why the last probe has given no answer that counts.
+    pub(super) failure: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) profile: Profile,
+    /// The time before the probe left, so the profile is no older.
+    pub(super) asked_at: BootTime,
+}
+
+/// A node of the list as this one sees it, for INFO and `sentinel-port`.
+#[derive(Debug, Clone)]
+pub struct ListedNode {
+    /// The node's entry.
+    pub name: Address,
+    /// The entry is this node's own.
+    pub is_me: bool,
+    /// The node's answer, if it has just given one.
+    pub profile: Option<Profile>,
+    /// The reason why it has not.
+    pub failure: Option<String>,
+}
+
+impl Machine {
+    /// Applies the directives of `group-peers`.
+    pub fn configure_peers(&mut self, config: PeerConfig) {
+        if config == self.roster.config {
+            return;
+        }
+
+        if config.list.is_empty() {
+            self.roster = Roster::default();
+            self.elector = Default::default();
+        }
+        self.roster.config = config;
+        self.update_roster();
+        self.version += 1;
+    }
+
+    /// Whether this node has `group-peers`.
+    pub fn is_self_electing(&self) -> bool {
+        !self.roster.config.list.is_empty()
+    }
+
+    /// This node's entry in the list, once it has found it.
+    pub fn name(&self) -> Option<&Address> {
+        self.roster.name.as_ref()
+    }
+
+    /// The addresses to probe.
+    pub fn probed(&self) -> impl Iterator<Item = &Address> {
+        self.roster.entries.keys()
+    }
+
+    /// Keeps one entry for each address that must be probed, and finds this node's own.
+    pub(super) fn update_roster(&mut self) {
+        if !self.is_self_electing() {
+            return;
+        }
+
+        // Members vote even if the list has dropped them.
+        let mut needed = self.roster.config.list.clone();
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
+        let others = members.filter(|it| it.id != self.me.id && self.is_resident());
+        needed.extend(others.map(|member| member.address.clone()));
+
+        self.roster.entries.retain(|address, _| needed.contains(address));
+        for address in needed {
+            self.roster.entries.entry(address).or_default();
+        }
+
+        if let Some(name) = self.find_name().filter(|name| self.name() != Some(name)) {
+            self.log_lines.push(format!("This node is {name} in group-peers."));
+            self.roster.name = Some(name);
+            self.version += 1;
+        }
+    }
+
+    /// The entry of this node, by the best evidence that there is now.
+    fn find_name(&self) -> Option<Address> {
+        let PeerConfig { list, announced, .. } = &self.roster.config;
+        if let Some(announced) = announced.as_ref().filter(|it| list.contains(it)) {
+            return Some(announced.clone());
+        }
+
+        // The membership needs no DNS, which may still have this node's old address.
+        let members = self.membership.iter().flat_map(|membership| &membership.members);
+        let known = members.filter(|it| it.id == self.me.id).map(|it| &it.address).next();
+        let is_taken = |name| self.fresh_answer(name).is_some();
+        match self.own_entries()[..] {
+            _ if known.is_some_and(|it| list.contains(it) && !is_taken(it)) => known.cloned(),
+            [only] => Some(only.clone()),
+            _ => known.filter(|_| self.name().is_none()).cloned(),
+        }
+    }
+
+    /// The entries of the list whose last probe has reached this process.
+    pub(super) fn own_entries(&self) -> Vec<&Address> {
+        let is_me = |name: &&Address| self.roster.entries.get(name).is_some_and(|it| it.is_me);
+        self.roster.config.list.iter().filter(is_me).collect()
+    }
+
+    /// The question for the other nodes.
+    pub fn probe(&self, digests: Digests) -> Probe {
+        Probe { name: self.name().cloned(), digests }
+    }
+
+    /// Takes the answer from `address` to a probe that has left after `asked_at`. Returns whether it is
+    /// the answer of the node that the address stands for.
+    pub fn handle_profile(
+        &mut self,
+        address: &Address,
+        asked_at: BootTime,
+        profile: Profile,
+    ) -> bool {
+        let is_me = profile.status.incarnation == self.incarnation;
+        let Some(entry) = self.roster.entries.get_mut(address) else { return false };
+        entry.is_me = is_me;
+        entry.failure = None;
+
+        match &profile.name {
+            _ if is_me => entry.answer = None,
+            Some(name) if name != address => {
+                entry.failure = Some(format!("The node at this address calls itself {name}"));
+                entry.answer = None;
+            }
+            _ => entry.answer = Some(Answer { profile, asked_at }),
+        }
+
+        let has_answer = entry.answer.is_some();
+        self.update_roster();
+        self.announce_role_change();
+        has_answer || (is_me && self.own_entries() == [address])
+    }
+
+    /// Records why a probe has got no answer.
+    pub fn note_probe_failure(&mut self, address: &Address, reason: String) {
+        if let Some(entry) = self.roster.entries.get_mut(address) {
+            entry.is_me = false;
+            entry.failure = Some(reason);
+        }
+    }
+
+    /// The answer from an address, if it describes the present.
+    pub(super) fn fresh_answer(&self, address: &Address) -> Option<&Answer> {
+        let entry = self.roster.entries.get(address).filter(|it| it.failure.is_none())?;
+        entry.answer.as_ref().filter(|it| self.facts.now - it.asked_at < FRESH_MS)
+    }
+
+    /// All answers of other nodes that describe the present.
+    pub(super) fn fresh_answers(&self) -> impl Iterator<Item = (&Address, &Answer)> {
+        self.probed().filter_map(|address| Some((address, self.fresh_answer(address)?)))
+    }
+
+    /// The present profiles of the other nodes that have a membership of this node's group.
+    pub(super) fn fellows(&self) -> impl Iterator<Item = &Profile> {
+        let group = self.membership.as_ref().map(|membership| membership.group);
+        let profiles = self.fresh_answers().map(|(_, answer)| &answer.profile);
+        profiles.filter(move |it| group.is_some() && it.status.group == group)
+    }
+
+    /// Whether the list names this node.
+    pub(super) fn is_listed(&self) -> bool {
+        self.name().is_some_and(|name| self.roster.config.list.contains(name))
+    }
+
+    /// Whether the list names a node, or there is no list. A member that has joined before the list was
+    /// set has another address in the membership, so its ID decides.
+    pub(super) fn lists(&self, node: &Member) -> bool {
+        let answers_as_it = |name| {
+            let answer = self.roster.entries.get(name).and_then(|entry| entry.answer.as_ref());
+            answer.is_some_and(|it| it.profile.status.id == node.id)
+        };
+        let list = &self.roster.config.list;
+        list.is_empty()
+            || (node.id == self.me.id && self.is_listed())
+            || list.iter().any(|name| *name == node.address || answers_as_it(name))
+    }
+
+    /// The name of the leader, if this node is that leader and has a lease, or has just heard it.
+    pub fn heard_leader(&self) -> Option<&Address> {
+        if self.has_lease() {
+            return self.name();
+        }
+
+        let leader: NodeId = self.voter.heard_leader(self.facts.now)?;
+        let is_it = |it: &Profile| it.status.id == leader && it.stance == Stance::Serving;
+        let found = self.fresh_answers().find(|(_, answer)| is_it(&answer.profile));
+        found.filter(|_| matches!(self.role, Role::Follower)).map(|(address, _)| address)
+    }
+
+    /// The nodes of the list, in its order.
+    pub fn listed_nodes(&self) -> Vec<ListedNode> {
+        let describe = |name: &Address| {
+            let is_me = self.name() == Some(name);
+            let answer = self.fresh_answer(name).map(|answer| answer.profile.clone());
+            let profile = if is_me { self.profile(None) } else { answer };
+            let failure = self.roster.entries.get(name).and_then(|entry| entry.failure.clone());
+            let failure = failure.filter(|_| profile.is_none());
+            ListedNode { name: name.clone(), is_me, profile, failure }
+        };
+        self.roster.config.list.iter().map(describe).collect()
+    }
+}
