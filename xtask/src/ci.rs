@@ -138,6 +138,11 @@ const SECOND_TIER: &[Stage] = &[
             step("kubernetes", "seeds with new addresses, slow links and damaged files", |_| {
                 simulate(&["--kubernetes", "--from=0", "--count=300"])
             }),
+            step(
+                "group-peers",
+                "seeds of groups that found themselves and elect by themselves",
+                |_| simulate(&["--group-peers", "--from=0", "--count=300"]),
+            ),
             step("mutations", "each planted bug, which a seed must find", mutations),
             step("model", "the model of synchronous replication, under Spin", crate::model::check),
         ],

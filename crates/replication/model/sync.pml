@@ -10,7 +10,8 @@
 
    For a shortest counter-example, compile with -DBFS and lower the bounds.
 
-   THE WORLD. Any node may start an election at any time, which covers every elector. Any step may be late or
+   THE WORLD. Any node may start an election at any time, which covers every elector, also the timer of
+   group-peers. `restart` ends a candidacy or a term at any time, which covers stepping back. Any step may be late or
    never happen, which covers partitions, pauses and lost messages. Votes and acknowledgements
    still count after their sender has restarted. A node restarts with complete files any number of
    times, also all nodes together. It restarts empty WIPES times. A leader may remove any other
@@ -21,7 +22,7 @@
    With KEYS (rule 26), which implies READS, a read waits only for its shard and the term's first entry.
    These three options change the defaults to CHANGES=0 and WIPES=0. CRASHES is 1.
 
-   With FOUND, a list of three nodes founds a group. The server does not do this yet. The rules are:
+   With FOUND, a list of three nodes founds a group (rules 36 to 38). The model has these rules:
    F1. A founding needs the stored votes of all listed nodes. Without the operator's word, only a node
        that has no membership votes.
    F2. The founder takes the most advanced copy among the voters, and its first entry names that position.

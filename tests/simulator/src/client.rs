@@ -32,12 +32,13 @@ impl Client {
         Ok(Self { connection: ochre_net::client::Client::new(Stream::Tcp(socket)), timeout })
     }
 
-    /// Sends commands, one per line, with spaces between the arguments. `""` is an empty argument.
+    /// Sends commands, one per line, with spaces between the arguments. `""` is an empty argument,
+    /// and a tab stands for a space within one.
     pub(crate) fn send(&mut self, lines: &str) -> io::Result<()> {
         let mut bytes = Vec::new();
         for line in lines.lines() {
             let words = line.split(' ').map(|word| if word == "\"\"" { "" } else { word });
-            push_command(&mut bytes, &Vec::from_iter(words));
+            push_command(&mut bytes, &Vec::from_iter(words.map(|word| word.replace('\t', " "))));
         }
         self.connection.send(&bytes)
     }

@@ -54,6 +54,8 @@ pub(crate) enum Fault {
     Stall,
     SlowDisk,
     FailingDisk,
+    /// No write and no sync returns until the fault ends.
+    HangingDisk,
     ClockStep,
     /// A kill. The first of the affected nodes starts with a damaged file.
     Damage,
@@ -76,6 +78,7 @@ impl Fault {
             Self::Stall => "has stalled connections for",
             Self::SlowDisk => "has a slow disk for",
             Self::FailingDisk => "has a failing disk for",
+            Self::HangingDisk => "has a hanging disk for",
             Self::ClockStep => "has a wrong date for",
             Self::Damage => "is killed, perhaps with damage to a file, and stays down for",
             Self::StaleDns => "has stale DNS for",
@@ -115,6 +118,13 @@ enum Files {
 pub(crate) struct Restart {
     delay: Duration,
     files: Files,
+}
+
+impl Restart {
+    /// A start without data files.
+    pub(crate) fn empty() -> Self {
+        Self { files: Files::Gone, ..Self::default() }
+    }
 }
 
 impl Default for Restart {
@@ -183,9 +193,14 @@ fn prepare_files(run: &Run, node: NodeId, dice: &mut Dice) {
         // CONFIG REWRITE may have stored a moment in which the operator had switched it off.
         world.reconfigure(node, "appendonly yes");
     }
+    if let Some(line) = run.list_line(node) {
+        // The file may have this list already, and a newer one after it.
+        world.reconfigure(node, &format!("# for start {}\n{line}", world.life(node)));
+    }
 }
 
-/// Stops each of `nodes`, or blocks some or all of its routes, for as long as `work` runs.
+/// Stops each of `nodes`, or blocks some or all of its routes, for as long as `work` runs. In a group that
+/// elects by itself, a disk may hang too.
 pub(crate) fn with_lasting_faults(
     run: &Run,
     nodes: &[NodeId],
@@ -195,8 +210,18 @@ pub(crate) fn with_lasting_faults(
     let world = run.world;
     let mut blocked = Vec::new();
     for &node in nodes {
-        let fault = dice.pick(&[Fault::Pause, Fault::Isolation, Fault::Partition]);
+        use Fault::{HangingDisk, Isolation, Partition, Pause};
+        let fault = if run.lists.lock().has_begun() {
+            dice.pick(&[Pause, Isolation, Partition, Partition, HangingDisk])
+        } else {
+            dice.pick(&[Pause, Isolation, Partition])
+        };
         world.note(format!("node {node} {} good", fault.description()));
+        if fault == HangingDisk {
+            world.note_trouble(node, Cause::SlowDisk, NEVER);
+            world.change_disk(node, |disk| disk.hangs = true);
+            continue;
+        }
         if fault == Fault::Pause {
             world.note_trouble(node, Cause::Stopped, NEVER);
             world.simulation.stop_process(world.process(node));
@@ -221,6 +246,7 @@ pub(crate) fn with_lasting_faults(
         world.simulation.unblock(host(from), host(to));
     }
     for &node in nodes {
+        world.change_disk(node, |disk| disk.hangs = false);
         world.simulation.continue_process(world.process(node));
     }
 }
@@ -386,6 +412,11 @@ impl Blow {
                 world.change_disk(node, |disk| disk.failing = failing);
                 self.endure(Cause::FailingDisk);
                 world.change_disk(node, |disk| disk.failing = &[]);
+            }
+            Fault::HangingDisk => {
+                world.change_disk(node, |disk| disk.hangs = true);
+                self.endure(Cause::SlowDisk);
+                world.change_disk(node, |disk| disk.hangs = false);
             }
             Fault::ClockStep => {
                 let error_ms = dice.time(seconds(3600)).as_millis() as i64 * dice.pick(&[-1, 1]);

@@ -4,6 +4,7 @@
 //! - [`run`]: one seed. Its [`plan`] gives the topology, the settings and the kinds of faults. Then an
 //!   `operator` puts the servers together, a `workload` uses them, and `faults` strike;
 //! - `kubernetes`, `heavy_load`: the further settings, faults and clients of `--kubernetes`;
+//! - `peers`: those of `--group-peers`;
 //! - `history`, `journals`: all that has happened; `checks`: the rules that it must obey;
 //! - [`planted`]: known faults, which the checks must find;
 //! - [`report`]: a failed history in short, and the rare paths that a run has reached.
@@ -20,6 +21,7 @@ mod history;
 mod journals;
 mod kubernetes;
 mod operator;
+mod peers;
 pub mod plan;
 pub mod planted;
 mod primary_port;

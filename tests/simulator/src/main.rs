@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_os::platform;
-use ochre_simulator::plan::{Topology, has_primary_port, is_synchronous};
-use ochre_simulator::planted::{self, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES};
+use ochre_simulator::plan::{Setting, Topology, has_primary_port, is_synchronous};
+use ochre_simulator::planted::{
+    self, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES, PLANTED_WITH_PEERS,
+};
 use ochre_simulator::report::{Detail, RARE_PATHS, Report};
 use ochre_simulator::{run, seconds};
 
@@ -30,7 +32,7 @@ struct Options {
     topology: Option<String>,
     only_groups: bool,
     only_relays: bool,
-    on_kubernetes: bool,
+    setting: Setting,
     runs_twice: bool,
     keeps_going: bool,
     planted: Option<&'static str>,
@@ -50,7 +52,8 @@ fn parse() -> Result<Options> {
             Long("topology") => options.topology = Some(parser.value()?.string()?),
             Long("sync") => options.only_groups = true,
             Long("primary-port") => options.only_relays = true,
-            Long("kubernetes") => options.on_kubernetes = true,
+            Long("kubernetes") => options.setting = Setting::Kubernetes,
+            Long("group-peers") => options.setting = Setting::GroupPeers,
             Long("twice") => options.runs_twice = true,
             Long("keep-going") => options.keeps_going = true,
             Long("plant") => options.planted = Some(parser.value()?.string()?.leak()),
@@ -70,22 +73,18 @@ fn parse() -> Result<Options> {
 impl Options {
     fn wants(&self, seed: u64) -> bool {
         let topology = format!("{:?}", Topology::of(seed));
-        let planted = if self.on_kubernetes {
-            PLANTED_ON_KUBERNETES
-        } else if is_synchronous(seed) {
-            PLANTED_IN_GROUPS
-        } else {
-            PLANTED
+        let (planted, may_show): (_, fn(&str, u64) -> bool) = match self.setting {
+            Setting::Kubernetes => (PLANTED_ON_KUBERNETES, planted::may_show_on_kubernetes),
+            Setting::GroupPeers => (PLANTED_WITH_PEERS, |_, _| true),
+            Setting::Plain if is_synchronous(seed) => (PLANTED_IN_GROUPS, planted::may_show),
+            Setting::Plain => (PLANTED, planted::may_show),
         };
-        let may_show =
-            if self.on_kubernetes { planted::may_show_on_kubernetes } else { planted::may_show };
         let has_fault = |fault| {
             planted.iter().any(|(name, it, ..)| *name == fault && *it == Topology::of(seed))
                 && may_show(fault, seed)
         };
-        let has_electors = Topology::of(seed) >= Topology::Sentinel;
-        self.planted.is_none_or(has_fault)
-            && (has_electors || !self.on_kubernetes)
+        self.setting.has(seed)
+            && self.planted.is_none_or(has_fault)
             && (is_synchronous(seed) || !self.only_groups)
             && (has_primary_port(seed) || !self.only_relays)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
@@ -96,7 +95,7 @@ fn main() -> Result<ExitCode> {
     let options = parse()?;
     let has_passed = match options.seed {
         Some(seed) => {
-            let report = run::run(seed, options.on_kubernetes, options.planted, options.detail);
+            let report = run::run(seed, options.setting, options.planted, options.detail);
             print!("{report}");
             report.failure.is_none()
         }
@@ -109,7 +108,7 @@ fn main() -> Result<ExitCode> {
 fn run_child(seed: u64, options: &Options) -> Result<Report> {
     let mut command = Command::new(platform::own_program()?);
     command.arg(format!("--seed={seed}")).args(options.planted.map(|it| format!("--plant={it}")));
-    command.args(options.on_kubernetes.then_some("--kubernetes"));
+    command.args(options.setting.option().split_whitespace());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut output = child.stdout.take().context("the child has no output")?;
     let (sender, receiver) = mpsc::channel();
@@ -179,7 +178,7 @@ fn run_many(options: &Options) -> Result<bool> {
             continue;
         }
         let planted = options.planted.map(|it| format!(" --plant {it}")).unwrap_or_default();
-        let world = if options.on_kubernetes { " --kubernetes" } else { "" };
+        let world = options.setting.option();
         println!("\n{}seed {seed}: {failure}", report.story);
         println!("See all of it with: cargo xtask simulate --seed {seed}{world}{planted} --full");
         break;

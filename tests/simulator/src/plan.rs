@@ -12,6 +12,7 @@ use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::kubernetes::Kubernetes;
 use crate::operator::Order;
+use crate::peers::Peers;
 use crate::world::{NodeId, PORT, host, name};
 use crate::{millis, primary_port, seconds};
 
@@ -41,6 +42,40 @@ impl Topology {
             1..=2 => Self::Replicas,
             3..=5 => Self::Sentinel,
             _ => Self::Cluster,
+        }
+    }
+}
+
+/// The surroundings in which a seed runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Setting {
+    /// Addresses stay, and Sentinel, the cluster or the operator promotes.
+    #[default]
+    Plain,
+    /// Addresses change, links are slow, limits are tight, and disks lie.
+    Kubernetes,
+    /// The servers have `group-peers`.
+    GroupPeers,
+}
+
+impl Setting {
+    /// The option of the simulator that selects this setting, with a space before it.
+    pub fn option(self) -> &'static str {
+        match self {
+            Self::Plain => "",
+            Self::Kubernetes => " --kubernetes",
+            Self::GroupPeers => " --group-peers",
+        }
+    }
+
+    /// Whether a seed can run in this setting.
+    pub fn has(self, seed: u64) -> bool {
+        let topology = Topology::of(seed);
+        match self {
+            Self::Plain => true,
+            Self::Kubernetes => topology >= Topology::Sentinel,
+            // Two seeds that found a group for each one that moves over.
+            Self::GroupPeers => is_synchronous(seed) && seed % 10 <= 3,
         }
     }
 }
@@ -97,6 +132,8 @@ pub(crate) struct Plan {
     pub(crate) sync_replicas: usize,
     pub(crate) sync_timeout: Duration,
     pub(crate) kubernetes: Option<Kubernetes>,
+    pub(crate) peers: Option<Peers>,
+    pub(crate) has_primary_port: bool,
     /// The silence after which a node counts as failed.
     pub(crate) node_timeout: Duration,
     /// The `failover-timeout` of the sentinels.
@@ -169,6 +206,8 @@ impl Plan {
             sync_replicas,
             sync_timeout: Duration::ZERO,
             kubernetes: None,
+            peers: None,
+            has_primary_port: has_primary_port(seed),
             system: Settings {
                 seed,
                 preempts_every: dice.pick(&[30, 300, 300, 3000]),
@@ -276,11 +315,14 @@ impl Plan {
         add(&format!("requirepass {PASSWORD}"));
         // These are the rights that Valkey documents for a replica.
         let for_queries = if crate::search::is_in(self) { " +cluster|part" } else { "" };
-        let for_relays = if has_primary_port(self.system.seed) { " +relay" } else { "" };
+        let for_relays = if self.has_primary_port { " +relay" } else { "" };
         add(&format!("user replica on >copy +psync +replconf +ping{for_queries}{for_relays}"));
-        if has_primary_port(self.system.seed) {
+        if self.has_primary_port {
+            add(&format!("primary-port {}", primary_port::PORT));
+        }
+        if self.has_primary_port && !self.kubernetes.is_some_and(|it| it.has_flood) {
             // With more clients, the history would depend on this machine's limit of open files.
-            add(&format!("primary-port {}\nmaxclients 400", primary_port::PORT));
+            add("maxclients 400");
         }
         // The source of an atomic slot migration logs in as this user too, and needs more.
         if self.orders.contains(&Order::MoveSlot) {
@@ -294,6 +336,11 @@ impl Plan {
             Persistence::EverySecond => "save 20 1\nappendonly yes",
             Persistence::Always => "save \"\"\nappendonly yes\nappendfsync always",
         });
+        if self.peers.is_some() && server.persistence != Persistence::Always {
+            // The list changes these defaults.
+            let has_aof = if server.persistence.has_aof() { "yes" } else { "no" };
+            add(&format!("appendonly {has_aof}\nappendfsync everysec"));
+        }
         if !server.is_protected {
             add("restart-protection no");
         }

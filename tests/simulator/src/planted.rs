@@ -3,7 +3,7 @@
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
-use crate::plan::{Plan, has_primary_port, is_crowded};
+use crate::plan::{Plan, Setting, has_primary_port, is_crowded};
 use crate::{kubernetes, search, seconds};
 
 /// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
@@ -70,9 +70,27 @@ pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
     ("NoReserve", Sentinel, &["liveness"], 2424),
 ];
 
+/// Like [`PLANTED_IN_GROUPS`], for `--group-peers`.
+pub const PLANTED_WITH_PEERS: &[Planted] = &[
+    ("NoPreVote", Replicas, &["stability", "liveness"], 0),
+    ("NoCheckQuorum", Replicas, &["liveness", "recovery"], 0),
+];
+
+/// The setting in which seeds find a planted fault.
+pub fn setting_of(fault: &str) -> Setting {
+    let has_it = |list: &[Planted]| list.iter().any(|(name, ..)| *name == fault);
+    if has_it(PLANTED_ON_KUBERNETES) {
+        Setting::Kubernetes
+    } else if has_it(PLANTED_WITH_PEERS) {
+        Setting::GroupPeers
+    } else {
+        Setting::Plain
+    }
+}
+
 /// All planted faults.
 pub fn all() -> impl Iterator<Item = &'static Planted> {
-    PLANTED.iter().chain(PLANTED_IN_GROUPS).chain(PLANTED_ON_KUBERNETES)
+    PLANTED.iter().chain(PLANTED_IN_GROUPS).chain(PLANTED_ON_KUBERNETES).chain(PLANTED_WITH_PEERS)
 }
 
 /// Whether a seed's plan has what one of [`PLANTED_ON_KUBERNETES`] needs. A search skips the others.

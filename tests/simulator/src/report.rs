@@ -40,6 +40,13 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a candidate catches up", "catches up from"),
     ("a node keeps its ID over a restart", "its old ID"),
     ("a replica turns to its group's leader", "Following it from now on"),
+    ("a group is founded from its list", "This node founds the group"),
+    ("a group restarts by itself", "By group-restart automatic"),
+    ("the operator founds a group", "FAILOVER FOUND requested"),
+    ("a candidate steps back", "and steps back"),
+    ("a leader without a quorum steps back", "no majority has followed it"),
+    ("a leader yields for its disk", "because its disk hangs"),
+    ("a leader hands over by itself", "This leader hands over"),
     ("slots move between groups", "the target has the slots"),
     ("slots that were leaving stay", "the slots stay here"),
     ("a group claims its slots again", "because this group has their keys"),
@@ -160,6 +167,9 @@ fn outline(plan: &Plan) -> String {
     }
     if let Some(kubernetes) = plan.kubernetes {
         text += &format!(". {kubernetes:?}");
+    }
+    if let Some(peers) = plan.peers {
+        text += &format!(". {peers:?}");
     }
     if !plan.sentinels.is_empty() {
         text += &format!(". Sentinels: {:?}", Vec::from_iter(plan.sentinels.clone()));

@@ -20,11 +20,13 @@ use crate::client::Client;
 use crate::dice::Dice;
 use crate::faults::{self, Restart};
 use crate::history::{LifeId, Line, Role};
-use crate::plan::{PASSWORD, Plan, has_primary_port};
+use crate::operator::peers::Lists;
+use crate::plan::{PASSWORD, Plan, Setting};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
 use crate::{
-    checks, heavy_load, kubernetes, millis, operator, primary_port, search, seconds, workload,
+    checks, heavy_load, kubernetes, millis, operator, peers, primary_port, search, seconds,
+    workload,
 };
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
@@ -39,6 +41,8 @@ pub(crate) struct Run {
     pub(crate) plan: Plan,
     /// The way in which each node restarts after its next exit.
     pub(crate) restarts: Mutex<Vec<Restart>>,
+    /// The `group-peers` of the servers.
+    pub(crate) lists: Mutex<Lists>,
     /// Whether the clients should keep sending commands.
     pub(crate) is_busy: AtomicBool,
     /// Whether a flood should keep its connections.
@@ -48,26 +52,25 @@ pub(crate) struct Run {
 }
 
 /// Runs a seed, with a planted fault if one is named. A process can do that only once.
-pub fn run(
-    seed: u64,
-    on_kubernetes: bool,
-    planted: Option<&'static str>,
-    detail: Detail,
-) -> Report {
+pub fn run(seed: u64, setting: Setting, planted: Option<&'static str>, detail: Detail) -> Report {
     if let Some(bug) = planted {
         ochre_base::plant::enable(bug);
     }
 
     let mut dice = Dice::new(seed);
     let mut plan = Plan::new(seed, &mut dice);
-    if on_kubernetes {
-        kubernetes::adapt(&mut plan, &mut dice);
+    match setting {
+        Setting::Plain => {}
+        Setting::Kubernetes => kubernetes::adapt(&mut plan, &mut dice),
+        Setting::GroupPeers => peers::adapt(&mut plan, &mut dice),
     }
     plan.system.is_traced = detail == Detail::Trace;
     let world = World::begin(plan.system.clone());
     let restarts = Mutex::new(vec![Restart::default(); plan.nodes().len()]);
     let pools = Mutex::new(plan.nodes().map(|_| Vec::new()).collect());
-    let run = Run { world, plan, restarts, is_busy: true.into(), is_flooded: true.into(), pools };
+    let lists = Mutex::new(first_lists(&plan));
+    let run =
+        Run { world, plan, restarts, lists, is_busy: true.into(), is_flooded: true.into(), pools };
     let run: &'static Run = Box::leak(Box::new(run));
 
     if let Err(error) = run.play(&mut dice) {
@@ -80,6 +83,15 @@ pub fn run(
         world.history().actions.push(Line { time: violation.time, text });
     }
     Report::new(world, &run.plan, &verdict, detail)
+}
+
+/// The lists with which the servers start. Under sentinels they get them later.
+fn first_lists(plan: &Plan) -> Lists {
+    let unlisted = peers::first_unlisted(plan);
+    let founds = plan.peers.is_some() && plan.sentinels.is_empty();
+    let given =
+        plan.server_nodes().map(|node| founds.then(|| peers::list(plan, Some(node), unlisted)));
+    Lists { given: given.collect(), unlisted }
 }
 
 /// Starts a thread of the simulator.
@@ -112,8 +124,10 @@ impl Run {
             self.add(node, &self.plan.sentinel_file(), dice);
         }
         assembled.context("the servers cannot be put together")?;
-        self.retry(millis(500), || checks::agreement::check_roles(self))
-            .context("before any fault")?;
+        if !self.plan.peers.is_some_and(|it| it.founds_under_faults) {
+            self.retry(millis(500), || checks::agreement::check_roles(self))
+                .context("before any fault")?;
+        }
 
         let searched =
             search::is_in(&self.plan).then(|| self.retry(millis(500), || search::prepare(self)));
@@ -126,7 +140,7 @@ impl Run {
         }
         spawn(|| faults::supervise(self));
         let mut clients = Vec::from([(); CLIENTS].map(|()| self.spawn(dice, workload::work)));
-        if has_primary_port(self.plan.system.seed) {
+        if self.plan.has_primary_port {
             clients.extend([(); CLIENTS].map(|()| self.spawn(dice, primary_port::work)));
         }
         thread::sleep(millis(500));
@@ -134,8 +148,10 @@ impl Run {
         join([self.spawn(dice, faults::strike), self.spawn(dice, operator::give_orders)]);
 
         operator::correct_configuration(self);
-        if let Some(kubernetes) = self.plan.kubernetes.filter(|_| self.plan.sync_replicas > 0) {
-            checks::liveness::check(self, kubernetes, dice).context("before the lasting faults")?;
+        if self.plan.peers.is_some()
+            || (self.plan.kubernetes.is_some() && self.plan.sync_replicas > 0)
+        {
+            checks::liveness::check(self, dice).context("before the lasting faults")?;
         }
         self.is_flooded.store(false, Ordering::Relaxed);
         join(heavy_clients);
@@ -153,7 +169,7 @@ impl Run {
         self.retry(seconds(1), || {
             recover()?;
             workload::write_everywhere(self, &[], dice)?;
-            if has_primary_port(self.plan.system.seed) {
+            if self.plan.has_primary_port {
                 primary_port::check(self)?;
             }
             thread::sleep(millis(300).max(5 * self.plan.distance));
@@ -165,7 +181,14 @@ impl Run {
     /// Adds the machine of a node.
     fn add(&self, node: NodeId, file: &str, dice: &mut Dice) {
         let more = self.plan.kubernetes.map(|_| kubernetes::directives(&self.plan, node, dice));
-        self.world.add(&more.map_or_else(|| file.to_owned(), |more| format!("{file}\n{more}")));
+        let lines = [Some(file.to_owned()), more, self.list_line(node)];
+        self.world.add(&Vec::from_iter(lines.into_iter().flatten()).join("\n"));
+    }
+
+    /// The line of a server's file with its `group-peers`, if it has any.
+    pub(crate) fn list_line(&self, node: NodeId) -> Option<String> {
+        let list = self.lists.lock().given.get(node)?.clone()?;
+        Some(format!("group-peers {list}"))
     }
 
     fn start_heavy_load(&'static self, dice: &mut Dice) -> Vec<JoinHandle> {

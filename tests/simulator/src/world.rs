@@ -78,6 +78,8 @@ pub(crate) fn address(node: NodeId) -> SocketAddr {
 pub(crate) struct DiskHealth {
     /// Each sync takes this much longer.
     pub(crate) delay: Duration,
+    /// Writes and syncs do not return.
+    pub(crate) hangs: bool,
     /// These calls fail.
     pub(crate) failing: &'static [Operation],
 }
@@ -189,7 +191,14 @@ impl World {
 
     /// Delays or fails a call to the disk. Runs on the caller's thread.
     fn use_disk(&self, node: NodeId, operation: Operation) -> io::Result<()> {
-        let health = self.nodes.lock()[node].health;
+        let may_hang =
+            matches!(operation, Operation::Write | Operation::Sync | Operation::SyncDirectory);
+        let mut health = self.nodes.lock()[node].health;
+        while may_hang && health.hangs {
+            thread::sleep(Duration::from_millis(100));
+            health = self.nodes.lock()[node].health;
+        }
+
         if matches!(operation, Operation::Sync | Operation::SyncDirectory) {
             thread::sleep(SYNC_TIME + health.delay);
         }

@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use ochre_base::cases;
-use ochre_simulator::planted::{self, PLANTED_ON_KUBERNETES};
+use ochre_simulator::planted;
 
 /// The faults that the first tier tries. Few seeds find them.
 const QUICK: usize = 3;
@@ -31,14 +31,20 @@ fn seeds_on_kubernetes_pass_and_are_reproducible() {
     assert!(has_passed, "{text}");
 }
 
+#[test]
+fn seeds_with_group_peers_pass_and_are_reproducible() {
+    let (has_passed, text) =
+        simulate(&format!("--group-peers --from 0 --count {} --twice", cases::count(8)));
+    assert!(has_passed, "{text}");
+}
+
 /// `OCHRE_PLANT=all` tries all of them.
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn random_seeds_find_planted_faults() {
     let count = if std::env::var_os("OCHRE_PLANT").is_some() { usize::MAX } else { QUICK };
     for (fault, topology, rules, from) in planted::all().take(count) {
-        let is_on_kubernetes = PLANTED_ON_KUBERNETES.iter().any(|(name, ..)| name == fault);
-        let world = if is_on_kubernetes { " --kubernetes" } else { "" };
+        let world = planted::setting_of(fault).option();
         let (_, text) = simulate(&format!(
             "--from {from} --count 3000 --topology {topology:?} --plant {fault}{world}"
         ));

@@ -23,29 +23,13 @@ use crate::state::replicas::Replica;
 /// The time for which a hand-over holds writes back while its target catches up.
 const CATCH_UP_MS: Millis = 1000;
 
-/// Parts of the names of directives that describe one node, or its place in the group.
-const OWN_DIRECTIVES: &[&str] = &[
-    "port",
-    "bind",
-    "dir",
-    "file",
-    "socket",
-    "announce",
-    "priority",
-    "replicaof",
-    "group-peers",
-    "io-threads",
-    "cpulist",
-    "availability-zone",
-    "daemonize",
-    "supervised",
-    "syslog",
-    "loglevel",
-    "masterauth",
-    "masteruser",
-    "requirepass",
-    "backup-",
-    "proc-title",
+/// Words in the names of directives that describe one node, or its place in the group.
+#[rustfmt::skip]
+const OWN_WORDS: &[&str] = &[
+    "port", "bind", "unixsocket", "unixsocketperm", "announce", "announced", "zone",
+    "dir", "file", "aclfile", "logfile", "pidfile", "dbfilename", "appendfilename", "appenddirname",
+    "replicaof", "peers", "priority", "masterauth", "masteruser", "requirepass", "backup", "restore",
+    "threads", "cpulist", "daemonize", "supervised", "syslog", "loglevel", "title",
 ];
 
 /// Runs the election timer. `stuck` describes an event loop that has stopped turning, if one has.
@@ -107,7 +91,8 @@ pub fn digests(engine: &Engine) -> Digests {
 
 /// The directives that should be equal on all nodes. Defaults are left out, because a newer version has more.
 fn shared_directives(config: &Config) -> Vec<u8> {
-    let is_own = |id: Id| OWN_DIRECTIVES.iter().any(|part| id.directive().name.contains(part));
+    let is_own =
+        |id: Id| id.directive().name.split(['-', '_']).any(|word| OWN_WORDS.contains(&word));
     let shared = Id::all().filter(|id| !config.is_default(*id) && !is_own(*id));
 
     let lines =

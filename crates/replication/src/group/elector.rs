@@ -283,6 +283,7 @@ impl Machine {
             name: self.name().cloned(),
             list: self.roster.config.list.clone(),
             stance: self.stance(),
+            leader: self.heard_leader().cloned(),
             priority: self.priority(),
             is_fit: self.is_listed() && vitals.ailment.is_none() && !ranks_last,
             restarts: self.roster.config.restarts,
@@ -322,17 +323,10 @@ impl Machine {
 
     /// The pre-vote: whether a quorum of the newest membership hears no leader either.
     fn has_free_quorum(&self) -> bool {
-        let Some(own) = self.membership.as_ref().filter(|_| self.is_resident()) else {
+        let Some(newest) = self.newest_membership().filter(|_| self.priority() > 0) else {
             return false;
         };
-        if self.priority() == 0 {
-            return false;
-        }
         plant!(NoPreVote, return true);
-
-        let newer = self.fellows().filter(|it| it.status.position > self.position());
-        let newest = newer.max_by_key(|it| it.status.position);
-        let newest = newest.and_then(|it| it.membership.as_ref()).unwrap_or(own);
 
         // A member that has yet to get the group's first entry votes too.
         let is_free = |member: &Member| {

@@ -191,7 +191,9 @@ impl Machine {
         };
 
         let membership = newest.membership.as_ref().ok_or("A node is changing its group.")?;
-        if membership.has_quorum(|member| nodes().any(|it| it.status.id == member.id)) {
+        // A member that the list has dropped still votes.
+        let answers = |id| self.fresh_answers().any(|(_, it)| it.profile.status.id == id);
+        if membership.has_quorum(|member| member.id == self.me.id || answers(member.id)) {
             return Err("The group elects a leader.".to_owned());
         }
 

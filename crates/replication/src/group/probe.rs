@@ -94,6 +94,8 @@ pub struct Profile {
     pub list: Vec<Address>,
     /// The node's part in the elections.
     pub stance: Stance,
+    /// The leader that the node hears. The list of a node that is about to join may lack it.
+    pub leader: Option<Address>,
     /// The node's `replica-priority`; 0 also while it may not stand.
     pub priority: u64,
     /// The node is healthy, listed, and has not just given up a term.
@@ -134,6 +136,7 @@ impl Profile {
             name: words.text("name").and_then(Address::parse),
             list: list.map(Address::parse).collect::<Option<_>>()?,
             stance: Stance::named(words.text("stance")?)?,
+            leader: words.text("leader").and_then(Address::parse),
             priority: words.get("priority")?,
             is_fit: words.get("fit")?,
             restarts: words.get("restarts")?,
@@ -161,6 +164,7 @@ impl fmt::Display for Profile {
         write!(f, " same-directives={} sentinel-port={sentinel_port}", self.has_same_directives)?;
 
         self.name.iter().try_for_each(|name| write!(f, " name={name}"))?;
+        self.leader.iter().try_for_each(|leader| write!(f, " leader={leader}"))?;
         f.write_str(" list=")?;
         self.list.iter().try_for_each(|entry| write!(f, "{entry},"))?;
         self.membership.iter().try_for_each(|membership| write!(f, " {membership}"))
@@ -187,7 +191,7 @@ fn a_profile_is_read_back_also_with_further_words() {
         "status=66799bde70774b9d,1,3,5765627a27bdd512,2:2654,77,2:2000,false,16,true stance=free \
          priority=100 fit=true restarts=false resident=true other-primary=false empty=false \
          lineage=5,0,0,{:040x}:9 same-users=true same-directives=false sentinel-port=26379 \
-         name=a:1 list=a:1,b:2, {MARK} 5765627a27bdd512 2 66799bde70774b9d@a:1 \
+         name=a:1 leader=b:2 list=a:1,b:2, {MARK} 5765627a27bdd512 2 66799bde70774b9d@a:1 \
          founded=2,true,1800000000,0000000000000007",
         1
     );

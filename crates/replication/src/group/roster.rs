@@ -1,6 +1,6 @@
 //! The nodes of `group-peers`, and what each has last answered (rules 31 and 39).
 //!
-//! Every node probes every entry of its list, and each member that the list lacks. That is how it finds
+//! Every node probes every entry of its list, and each member or leader that the list lacks. That is how it finds
 //! its own entry, its leader, and the state of the others. The answers only decide what to try. No write
 //! depends on them, because votes and acknowledgements count by ID.
 //!
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use ochre_base::clock::{BootTime, Millis};
 
-use super::{Address, Digests, Machine, Member, NodeId, Probe, Profile, Role, Stance};
+use super::{Address, Digests, Machine, Member, Membership, NodeId, Probe, Profile, Role, Stance};
 
 /// Maximum number of entries in `group-peers`. Each costs a thread on each node.
 pub const PEERS_LISTED_MAX: usize = 9;
@@ -111,9 +111,17 @@ impl Machine {
 
         // Members vote even if the list has dropped them.
         let mut needed = self.roster.config.list.clone();
-        let members = self.membership.iter().flat_map(|membership| &membership.members);
-        let others = members.filter(|it| it.id != self.me.id && self.is_resident());
+        let members =
+            self.newest_membership().into_iter().flat_map(|membership| &membership.members);
+        let others = members.filter(|it| it.id != self.me.id && Some(&it.address) != self.name());
         needed.extend(others.map(|member| member.address.clone()));
+
+        let listed = self.roster.config.list.iter().filter_map(|name| self.fresh_answer(name));
+        let leader = listed
+            .max_by_key(|it| it.profile.leader.is_some().then_some(it.profile.status.position));
+        needed.extend(
+            leader.and_then(|it| it.profile.leader.clone()).filter(|it| self.name() != Some(it)),
+        );
 
         self.roster.entries.retain(|address, _| needed.contains(address));
         for address in needed {
@@ -208,6 +216,14 @@ impl Machine {
         let group = self.membership.as_ref().map(|membership| membership.group);
         let profiles = self.fresh_answers().map(|(_, answer)| &answer.profile);
         profiles.filter(move |it| group.is_some() && it.status.group == group)
+    }
+
+    /// The newest membership among this resident and its fellows; `None` on any other node.
+    pub(super) fn newest_membership(&self) -> Option<&Membership> {
+        let own = self.membership.as_ref().filter(|_| self.is_resident())?;
+        let newer = self.fellows().filter(|it| it.status.position > self.position());
+        let newest = newer.max_by_key(|it| it.status.position);
+        Some(newest.and_then(|it| it.membership.as_ref()).unwrap_or(own))
     }
 
     /// Whether the list names this node.

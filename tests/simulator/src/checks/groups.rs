@@ -12,7 +12,7 @@ use ochre_base::trace::Trace;
 use ochre_os::simulation::Exit;
 use ochre_replication::group::Slots;
 
-use super::Verdict;
+use super::{Verdict, foundings};
 use crate::history::{Cause, History, LifeId, NEVER, is};
 use crate::journals::{EMPTY, EntryId, JOURNALS, Outcome};
 use crate::operator::Order;
@@ -39,9 +39,18 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     } else if has_blackout(plan, history) {
         verdict.reached.insert("a group survives a power cut on all nodes");
     }
-    for journal in 0..JOURNALS {
-        check_order(history, calls(history, journal, end), verdict);
+
+    // Each founded group has a history of its own. A call that an earlier group answers would not fit it.
+    let bounds = [vec![Duration::ZERO], foundings::times(history), vec![NEVER]].concat();
+    for (from, to) in bounds.iter().zip(&bounds[1..]) {
+        for journal in 0..JOURNALS {
+            check_order(history, calls(history, journal, *from..end.min(*to)), verdict);
+        }
     }
+
+    // The terms of a new group may begin at 1 again.
+    let later_foundings = usize::from(plan.sentinels.is_empty()) + 1;
+    let end = end.min(bounds.get(later_foundings).copied().unwrap_or(NEVER));
     check_terms(plan, history, end, verdict);
     check_ids(plan, history, end, verdict);
     check_moves(plan, history, end, verdict);
@@ -102,8 +111,8 @@ fn loss_by_damage(plan: &Plan, history: &History) -> Duration {
     end
 }
 
-/// The answered calls on a journal before `end`.
-fn calls(history: &History, journal: usize, end: Duration) -> Vec<Call> {
+/// The answered calls on a journal within `span`.
+fn calls(history: &History, journal: usize, span: Range<Duration>) -> Vec<Call> {
     let entries = &history.journals.entries;
     let mut calls = Vec::new();
     for (id, entry) in entries.iter().enumerate().filter(|(_, it)| it.journal == journal) {
@@ -114,7 +123,8 @@ fn calls(history: &History, journal: usize, end: Duration) -> Vec<Call> {
     for read in history.reads.iter().filter(|read| read.journal == journal) {
         calls.push(Call { life: read.life, span: read.span.clone(), last: read.last });
     }
-    calls.retain(|it| it.span.end < end && (it.last == EMPTY || entries[it.last].seen.is_some()));
+    calls.retain(|it| span.start <= it.span.start && it.span.end < span.end);
+    calls.retain(|it| it.last == EMPTY || entries[it.last].seen.is_some());
     calls
 }
 

@@ -15,7 +15,8 @@ use crate::client::field;
 use crate::dice::Dice;
 use crate::heavy_load::BURST_BYTES;
 use crate::history::{Filter, NEVER, is};
-use crate::kubernetes::{BANDWIDTH_MIN, Kubernetes};
+use crate::journals::Outcome;
+use crate::kubernetes::BANDWIDTH_MIN;
 use crate::operator::{self, groups};
 use crate::plan::Topology;
 use crate::run::Run;
@@ -27,15 +28,19 @@ const MARGIN: Duration = seconds(10);
 /// The time for which a sentinel elects nobody after a pause or a step of its clock.
 const TILT: Duration = seconds(30);
 
+/// The time after the first write in which the core may still change its leader.
+const SETTLING: Duration = seconds(3);
+
 /// Checks that writes resume without an operator. Does nothing if a group has lost its majority.
-pub(crate) fn check(run: &'static Run, kubernetes: Kubernetes, dice: &mut Dice) -> Result<()> {
+pub(crate) fn check(run: &'static Run, dice: &mut Dice) -> Result<()> {
     run.retry(millis(100), || operator::lift_memory_limits(run))?;
+    run.retry(millis(100), || operator::finish_move_over(run))?;
     let Some(outside) = run.retry(millis(100), || choose_outside(run, dice))? else {
         return Ok(());
     };
 
-    let bytes =
-        if kubernetes.has_loader || kubernetes.has_generator { BURST_BYTES } else { 200_000 };
+    let is_heavy = run.plan.kubernetes.is_some_and(|it| it.has_loader || it.has_generator);
+    let bytes = if is_heavy { BURST_BYTES } else { 200_000 };
     let copying = seconds(bytes as u64) / BANDWIDTH_MIN;
     let bound = run.plan.node_timeout + run.plan.sync_timeout + MARGIN + copying;
     let began = run.world.now();
@@ -44,7 +49,9 @@ pub(crate) fn check(run: &'static Run, kubernetes: Kubernetes, dice: &mut Dice) 
         loop {
             // An attempt can take seconds, so only one that begins too late is a failure.
             let is_late = run.world.now() > began.max(end_of_tilt(run)) + bound;
-            let Err(error) = workload::write_everywhere(run, &outside, dice) else { return };
+            let Err(error) = workload::write_everywhere(run, &outside, dice) else {
+                return check_stability(run, &outside);
+            };
             if is_late {
                 let text = format!("without the nodes {outside:?} since {began:.3?}, {error}");
                 return run.world.note_violation("liveness", text);
@@ -53,6 +60,36 @@ pub(crate) fn check(run: &'static Run, kubernetes: Kubernetes, dice: &mut Dice) 
         }
     });
     Ok(())
+}
+
+/// Checks that the lasting faults depose no leader of the core, in a group that elects by itself.
+fn check_stability(run: &Run, outside: &[NodeId]) {
+    let newest_term = || {
+        let history = run.world.history();
+        let events =
+            history.lives.iter().flat_map(|life| life.events.iter().map(move |it| (it, life.node)));
+        let terms = events.filter_map(|(event, node)| match event.trace {
+            Trace::Leading { term } => Some((term, node)),
+            _ => None,
+        });
+        terms.max()
+    };
+    if !run.lists.lock().has_begun() {
+        return;
+    }
+
+    // An election that the faults have interrupted may still raise a term once.
+    thread::sleep(SETTLING);
+    let Some((term, leader)) = newest_term() else { return };
+    if outside.contains(&leader) || run.lists.lock().unlisted == Some(leader) {
+        return;
+    }
+
+    thread::sleep(2 * SETTLING);
+    if newest_term() != Some((term, leader)) {
+        let text = format!("node {leader} reaches a quorum in term {term}, but is deposed");
+        run.world.note_violation("stability", text);
+    }
 }
 
 fn end_of_tilt(run: &Run) -> Duration {
@@ -74,7 +111,7 @@ fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
 
     // The primaries of a cluster are its electors. Only one of three may fail.
     let spared_shard =
-        (plan.topology == Topology::Sentinel || plan.shards > 2).then(|| dice.below(plan.shards));
+        (plan.topology != Topology::Cluster || plan.shards > 2).then(|| dice.below(plan.shards));
 
     for shard in 0..plan.shards {
         let reports = groups::reports(run, shard)?;
@@ -114,6 +151,11 @@ fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
     ensure!(!has_election, "the cluster has held an election while the core was chosen");
 
     // A move waits for its partner, which a new group cannot replace.
-    let created = history.lives.iter().flat_map(|life| life.events(is!(Trace::GroupCreated)));
-    Ok((created.count() == plan.shards).then_some(outside))
+    let founds: Filter = is!(Trace::GroupCreated | Trace::GroupFounded { .. });
+    let created = history.lives.iter().flat_map(|life| life.events(founds));
+    // A founding needs all nodes until the group has served.
+    let mut entries = history.journals.entries.iter();
+    let has_served =
+        plan.peers.is_none() || entries.any(|it| matches!(it.outcome, Outcome::Confirmed { .. }));
+    Ok((created.count() == plan.shards && has_served).then_some(outside))
 }

@@ -4,6 +4,7 @@ pub(crate) mod agreement;
 mod durability;
 mod elections;
 mod failovers;
+mod foundings;
 pub(crate) mod groups;
 pub(crate) mod liveness;
 mod losses;
@@ -47,6 +48,7 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Verdict {
     elections::check(plan, history, &mut verdict);
     if plan.sync_replicas > 0 {
         groups::check(plan, history, &mut verdict);
+        foundings::check(plan, history, &mut verdict);
         if let Some(kubernetes) = plan.kubernetes {
             service::check(plan, kubernetes, history, &mut verdict);
         }

@@ -75,7 +75,12 @@ fn check_shutdown(plan: &Plan, history: &History, life: &Life, verdict: &mut Ver
     }));
     // The primaries of a new cluster still raise their epochs, and may pass the winner's.
     let is_new_cluster = plan.topology == Topology::Cluster && asked < seconds(4);
-    let can_hand_over = plan.hands_over
+    let is_leader = plan.peers.is_some()
+        && plan.sentinels.is_empty()
+        && role(life, asked) == Some(Role::Primary)
+        && life
+            .emits(is!(Trace::Leading { .. }), life.span.start..asked.saturating_sub(seconds(5)));
+    let can_hand_over = (plan.hands_over || is_leader)
         && !is_new_cluster
         && life.exit == Some(Exit::Code(0))
         && replicas.iter().any(|replica| !plan.servers[replica.node].is_misconfigured);

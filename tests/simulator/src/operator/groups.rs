@@ -43,7 +43,12 @@ fn in_group(reports: &[String]) -> impl Iterator<Item = &str> {
 
 /// The report of the node with the highest position.
 pub(crate) fn newest(reports: &[String]) -> Option<&str> {
-    in_group(reports).max_by_key(|it| [number(it, "sync_term"), number(it, "sync_offset")])
+    in_group(reports).max_by_key(|info| position(info))
+}
+
+/// The term and the offset in a node's report.
+pub(super) fn position(info: &str) -> [Option<u64>; 2] {
+    [number(info, "sync_term"), number(info, "sync_offset")]
 }
 
 /// Whether a shard can never serve again: most members of its newest membership have lost their IDs, or
@@ -57,7 +62,7 @@ pub(crate) fn has_lost_majority(reports: &[String]) -> Result<bool> {
         ids.push(field(info, "sync_id").context("a node is loading")?);
     }
     let Some(newest) = newest(reports) else { return Ok(false) };
-    let alive = ids.iter().filter(|id| newest.contains(&format!("id={id}"))).count();
+    let alive = ids.iter().filter(|id| newest.contains(&format!(":id={id}"))).count();
     let is_split =
         in_group(reports).any(|info| field(info, "sync_group") != field(newest, "sync_group"));
     Ok(is_split || Some(2 * alive as u64) <= number(newest, "sync_members"))

@@ -3,6 +3,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod groups;
+pub(crate) mod peers;
 
 use std::time::Duration;
 
@@ -42,6 +43,10 @@ pub(crate) enum Order {
     MoveSlot,
     /// Moves slots key by key.
     MoveKeys,
+    /// Gives servers under sentinels `group-peers`, and retires the sentinels.
+    MoveOver,
+    /// Replaces a node of `group-peers`.
+    ChangeList,
 }
 
 impl Order {
@@ -75,6 +80,9 @@ pub(crate) fn assemble(run: &Run, dice: &mut Dice) -> Result<()> {
     }
     if run.plan.topology == Topology::Cluster {
         return cluster::assemble(run, dice);
+    }
+    if run.lists.lock().has_begun() {
+        return Ok(());
     }
     for node in run.plan.server_nodes().skip(1) {
         attach(run, node, 0)?;
@@ -138,6 +146,8 @@ fn rearrange(run: &Run, order: Order, node: NodeId, dice: &mut Dice) -> Result<(
             }
             tell(run, replica?, "REPLICAOF NO ONE")
         }
+        (Order::MoveOver, _) => peers::move_over(run, || thread::sleep(dice.time(seconds(2)))),
+        (Order::ChangeList, _) => peers::change_list(run, node, dice),
         (Order::MoveSlot, _) => cluster::move_slots(run, primary?, dice),
         (Order::MoveKeys, _) => cluster::move_keys(run, primary?, dice),
         (Order::HandOver, Topology::Cluster) => tell(run, replica?, "CLUSTER FAILOVER"),
@@ -180,6 +190,12 @@ pub(crate) fn correct_configuration(run: &Run) {
     }
 }
 
+/// Finishes a move from Sentinel that has begun.
+pub(crate) fn finish_move_over(run: &Run) -> Result<()> {
+    let has_begun = run.lists.lock().has_begun();
+    if has_begun { peers::move_over(run, || {}) } else { Ok(()) }
+}
+
 pub(crate) fn lift_memory_limits(run: &Run) -> Result<()> {
     if run.plan.orders.contains(&Order::LimitMemory) {
         for node in run.plan.server_nodes() {
@@ -192,6 +208,10 @@ pub(crate) fn lift_memory_limits(run: &Run) -> Result<()> {
 /// Lifts the operator's limits, and finishes the operator actions that have failed halfway.
 pub(crate) fn repair(run: &Run) -> Result<()> {
     lift_memory_limits(run)?;
+    if run.plan.peers.is_some() {
+        return peers::repair(run);
+    }
+
     repair_topology(run)?;
     if run.plan.sync_replicas > 0 {
         groups::repair(run)?;

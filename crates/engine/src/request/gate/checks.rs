@@ -359,8 +359,12 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         if info.has_flag(FLAG_READONLY) { Flags::WRITE } else { Flags::WRITE | Flags::READONLY };
     if info.has_flag(FLAG_CAPA_REDIRECT)
         && any_has(cx, request, for_primary)
-        && let Some(primary) = cx.engine.primary_link.primary().filter(|it| !it.is_unknown())
+        && let Some(primary) = cx.engine.primary_link.primary()
     {
+        if primary.is_unknown() {
+            return refuse("MASTERDOWN This replica knows no primary yet.".to_owned());
+        }
+
         // The target of a FAILOVER would send the client back until it has taken over.
         let is_early = cx.engine.failover.is_in_progress();
         return if is_early {

@@ -4,6 +4,7 @@
 
 mod healing;
 mod load;
+mod peers;
 
 use std::time::Duration;
 
