@@ -119,7 +119,7 @@ pub fn change_role(engine: &'static Engine) {
                     .host
                     .log(&format!("{host}:{port} leads the group. Following it from now on."));
             }
-            failover::update_replicaof(engine, leader.as_ref());
+            failover::update_replicaof(engine, None);
             engine.primary_link.follow(leader.unwrap_or_else(Primary::unknown));
             failover::give_up(engine, &role);
         }

@@ -21,9 +21,9 @@
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::SteadyTime;
-use ochre_config::{Value, table};
+use ochre_config::{Config, Value, table};
 
-use crate::actions::{group, replication};
+use crate::actions::{elector, group, replication};
 use crate::engine::Engine;
 use crate::state::failover::{FailoverRequest, RoleChange, Stage};
 use crate::state::mailbox::Message;
@@ -39,7 +39,14 @@ pub(super) fn server_of(replica: &Replica) -> Primary {
 
 /// Updates the `replicaof` directive for CONFIG GET and CONFIG REWRITE.
 pub(crate) fn update_replicaof(engine: &Engine, primary: Option<&Primary>) {
-    let mut config = engine.config.lock();
+    store_replicaof(engine, &mut engine.config.lock(), primary);
+}
+
+/// Like [`update_replicaof`], with the configuration locked. An elected primary is not stored, because a node
+/// that later lost its files would take that line for an operator's order.
+pub(crate) fn store_replicaof(engine: &Engine, config: &mut Config, primary: Option<&Primary>) {
+    let is_elected = engine.group.is_on() && elector::has_elected_role(engine);
+    let primary = primary.filter(|primary| !is_elected && !primary.is_unknown());
     let shown = primary.map(|primary| (primary.host.clone().into_bytes(), primary.port));
     config.replace(const { table::id("replicaof") }, Value::HostPort(shown));
 }

@@ -7,6 +7,7 @@ use ochre_command::{ReplyError, Result};
 use ochre_config::get_set::{SetContext, SetError};
 use ochre_config::{Config, Id, Settings, Value, table};
 
+use crate::actions::failover::store_replicaof;
 use crate::actions::membership;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
@@ -136,6 +137,10 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     }
 
     let old = &engine.settings();
+    if old.group_peers.is_empty() != settings.group_peers.is_empty() {
+        store_replicaof(engine, &mut config, engine.primary_link.primary().as_ref());
+    }
+
     let concerns_cluster = old.cluster != settings.cluster
         || (old.port, old.tls.port) != (settings.port, settings.tls.port)
         || old.availability_zone != settings.availability_zone;

@@ -398,19 +398,22 @@ impl Machine {
             );
         }
 
-        let founding = self.membership.as_ref().and_then(|it| it.founding.as_ref());
-        let pending = founding.filter(|it| it.is_pending && self.is_resident());
-        if let Some(name) = pending.and_then(|it| self.missing_from_founding(it)) {
-            return Some(format!(
-                "The new group serves once {name} has joined it. Its log says why it has not."
-            ));
+        if matches!(self.role, Role::Leader(_)) {
+            let founding = self.membership.as_ref().and_then(|it| it.founding.as_ref());
+            let pending = founding.filter(|founding| founding.is_pending);
+            return Some(match pending.and_then(|founding| self.missing_from_founding(founding)) {
+                Some(name) => format!(
+                    "The new group serves once {name} has joined it. Its log says why it has not."
+                ),
+                None => self.explain_no_leader(),
+            });
         }
 
         let leader = self.fresh_answers().find(|(_, answer)| answer.profile.stance.leads());
-        if let Some((name, answer)) = leader.filter(|_| !matches!(self.role, Role::Leader(_))) {
-            return Some(self.explain_distance(name, &answer.profile));
-        }
-        Some(self.explain_no_leader())
+        Some(match leader {
+            Some((name, answer)) => self.explain_distance(name, &answer.profile),
+            None => self.explain_no_leader(),
+        })
     }
 
     /// The reason why this node does not follow a leader that answers it.
@@ -419,7 +422,7 @@ impl Machine {
             "If its data may go, stop it, and empty its directory. Otherwise correct group-peers.";
         match &self.membership {
             _ if self.may_join(leader) && leader.stance == Stance::Leading => {
-                format!("No majority follows the leader {name} yet.")
+                format!("The leader {name} does not serve yet. Its log says why.")
             }
             _ if self.may_join(leader) => {
                 format!("The leader {name} sends this node no heartbeats. Its log says why.")

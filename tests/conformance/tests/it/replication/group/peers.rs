@@ -138,7 +138,11 @@ fn writes_resume_soon_after_the_leader_dies_and_at_once_after_it_stops() {
     for (signal, limit_ms) in [("KILL", 2000), ("TERM", 200)] {
         let mut peers = group(&[]);
         let began = Instant::now();
-        peers[0].server().signal(signal);
+        if signal == "KILL" {
+            peers[0].kill()
+        } else {
+            peers[0].server().signal(signal)
+        }
         let leader = 1 + await_leader(&peers[1..]);
         assert_eq!(peers[leader].shown("APPEND precious w"), "(int) 2");
         assert!(
@@ -373,7 +377,10 @@ fn a_dropped_list_stops_the_start_until_the_node_has_left() {
     peers[1].kill();
     assert!(refusal(&peers[1].dir, &["--appendonly", "yes"]).contains("--group leave"));
 
+    let names_leader = |peer: &Peer| peer.shown("CONFIG GET replicaof").contains("127.0.0.1");
+    assert!(!names_leader(&peers[2]));
     assert_eq!(peers[2].shown("CONFIG SET group-peers \"\""), "OK");
+    assert!(names_leader(&peers[2]));
     eventually("the file is gone", || !peers[2].dir.join("group.id").exists());
     peers[2].start_alone(&["--appendonly", "yes"]);
 }
