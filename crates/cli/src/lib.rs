@@ -6,7 +6,8 @@
 //! - `options` parses the command line; [`target`] has the options for connections.
 //! - [`connection`] sends commands. `session` adds the state of a user's connection.
 //! - `batch` runs one command or the lines of a pipe, and `print` formats replies.
-//! - `modes` has `--scan`, `--pipe`, `--compare` and the like; `cluster` has `--cluster`.
+//! - `modes` has `--scan`, `--pipe`, `--compare` and the like; `cluster` has `--cluster`, and `group` has
+//!   `--group`.
 //! - [`out`] is the only way to the terminal, and removes a server's control sequences.
 //!
 //! `ochre-benchmark` uses the public modules.
@@ -16,6 +17,7 @@
 mod batch;
 mod cluster;
 pub mod connection;
+mod group;
 mod hints;
 mod interrupt;
 mod modes;
@@ -108,6 +110,7 @@ pub fn run() -> Result<()> {
         Mode::Commands if shell::is_possible() => shell::run(&options),
         Mode::Commands => batch::lines(&options),
         Mode::Cluster => cluster::run(&options),
+        Mode::Group => group::run(&options),
         _ => modes::run(&options),
     }
 }

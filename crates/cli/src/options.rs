@@ -22,6 +22,7 @@ pub(crate) enum Mode {
     #[default]
     Commands,
     Cluster,
+    Group,
     Scan,
     BigKeys,
     MemKeys,
@@ -44,8 +45,8 @@ pub(crate) enum Mode {
     Eval(PathBuf),
     Compare(String),
     SwitchCheck(String),
-    /// `--hand-over`, with the address of a sentinel.
-    HandOver(String),
+    /// `--hand-over`, with the address of a sentinel. A group with `group-peers` needs none.
+    HandOver(Option<String>),
     /// `--restart-group`, with the addresses of the survivors.
     RestartGroup(String),
     Doctor,
@@ -64,7 +65,7 @@ pub(crate) struct Options {
     /// `-n` has named the database.
     pub(crate) names_db: bool,
     pub(crate) mode: Mode,
-    /// The command, or the arguments of `--eval` or `--cluster`.
+    /// The command, or the arguments of `--eval`, `--cluster` or `--group`.
     pub(crate) command: Vec<Word>,
     pub(crate) style: Style,
     /// `-r`: the number of runs of the command; negative for no end.
@@ -98,6 +99,8 @@ pub(crate) struct Options {
     pub(crate) debugger: Option<&'static str>,
     pub(crate) recall: Recall,
     pub(crate) cluster: ClusterOptions,
+    /// `--sentinels`: the addresses of the sentinels that `--group create` retires.
+    pub(crate) sentinels: Vec<String>,
 }
 
 /// The options that begin with `--vset-recall-`.
@@ -274,7 +277,25 @@ impl Options {
             "--vset-recall-ele" => self.recall.elements = args.parsed::<u32>()?.max(1),
             "--vset-recall-count" => self.recall.count = args.parsed::<u32>()?.max(1),
             "--vset-recall-ef" => self.recall.ef = args.parsed::<u32>()?.max(1),
+            "--group" => self.take_group_words(args)?,
+            "--sentinels" => {
+                self.sentinels = args.parsed::<String>()?.split(',').map(str::to_owned).collect();
+            }
             _ => self.mode = self.mode_of(option, args)?,
+        }
+        Ok(())
+    }
+
+    /// Takes the words after `--group`. Options may follow them, but not the command of `call`, whose
+    /// arguments can begin with a dash.
+    fn take_group_words(&mut self, args: &mut Arguments) -> Result<()> {
+        let name = args.value()?;
+        let is_call = name == b"call";
+        self.mode = Mode::Group;
+        self.command.push(name);
+
+        while let Some(word) = args.words.pop_front_if(|word| !is_call && !word.starts_with(b"-")) {
+            self.command.push(word);
         }
         Ok(())
     }
@@ -306,7 +327,10 @@ impl Options {
             "--eval" => Mode::Eval(args.path()?),
             "--compare" => Mode::Compare(args.parsed()?),
             "--switch-check" => Mode::SwitchCheck(args.parsed()?),
-            "--hand-over" => Mode::HandOver(args.parsed()?),
+            "--hand-over" => {
+                let sentinel = args.words.pop_front_if(|word| !word.starts_with(b"-"));
+                Mode::HandOver(sentinel.map(|word| text(&word)))
+            }
             "--restart-group" => Mode::RestartGroup(args.parsed()?),
             "--doctor" => Mode::Doctor,
             "--prefixes" => Mode::Prefixes,

@@ -1,7 +1,8 @@
 //! `--hand-over`: has a sentinel move the primary's role to a replica, and waits for that.
 //!
 //! The failover is coordinated: the primary pauses writes until the replica has them all. The sentinel
-//! is reached with the same password and TLS options as the server.
+//! is reached with the same password and TLS options as the server. A group with `group-peers` has no
+//! sentinel, so its leader gets FAILOVER instead.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ const POLLS: u32 = 300;
 /// Number of attempts while the sentinel does not know the primary, or no good replica: 15 seconds.
 const ATTEMPTS: u32 = 150;
 
-pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
+pub(super) fn run(options: &Options, sentinel: Option<&str>) -> Result<()> {
     let mut server = options.target.connect()?;
     // A group admits this name beyond `maxclients`. If it is refused, INFO may still work.
     drop(server.ask(&["CLIENT", "SETNAME", "sentinel-hand-over"]));
@@ -28,6 +29,11 @@ pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
         return Ok(());
     }
 
+    if info.contains_key("group_nodes") {
+        return crate::group::hand_over(options);
+    }
+
+    let sentinel = sentinel.context("Name a sentinel: --hand-over HOST:PORT.")?;
     let run_id = info.get("run_id").context("The server's INFO has no run_id.")?;
     let sentinel = &mut options.target.at_address(sentinel)?.connect()?;
     let before = &await_known(sentinel, run_id)?;

@@ -31,7 +31,7 @@ use crate::{FLAVOR, Flavor, hints, say};
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     match &options.mode {
-        Mode::Commands | Mode::Cluster => bail!("This is no mode of its own"),
+        Mode::Commands | Mode::Cluster | Mode::Group => bail!("This is no mode of its own"),
         Mode::Scan => keyspace::list(options),
         Mode::BigKeys | Mode::MemKeys => key_sizes::biggest(options),
         Mode::HotKeys => key_sizes::hottest(options),
@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::Eval(path) => eval::run(options, path),
         Mode::Compare(other) => compare::run(options, other),
         Mode::SwitchCheck(server) => switch_check::run(options, server),
-        Mode::HandOver(sentinel) => hand_over::run(options, sentinel),
+        Mode::HandOver(sentinel) => hand_over::run(options, sentinel.as_deref()),
         Mode::RestartGroup(survivors) => restart_group::run(options, survivors),
         Mode::Doctor => doctor::run(options),
         Mode::Prefixes => tables::prefixes(options),

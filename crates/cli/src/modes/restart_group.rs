@@ -38,6 +38,11 @@ impl Survivor {
         let info = connection.fields("INFO replication cluster")?;
         let text = |name: &str| info.get(name).cloned().unwrap_or_default();
 
+        ensure!(
+            !info.contains_key("group_nodes"),
+            "{address} has group-peers. Use ochre-cli --group found NODE instead."
+        );
+
         let state = text("sync_state");
         match state.as_str() {
             "" => bail!("{address} has min-sync-replicas 0."),

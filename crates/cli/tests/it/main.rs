@@ -5,6 +5,7 @@ mod book;
 mod cluster;
 mod failures;
 mod group;
+mod group_peers;
 mod incident;
 mod modes;
 mod same_output;
