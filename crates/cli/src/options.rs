@@ -101,6 +101,8 @@ pub(crate) struct Options {
     pub(crate) cluster: ClusterOptions,
     /// `--sentinels`: the addresses of the sentinels that `--group create` retires.
     pub(crate) sentinels: Vec<String>,
+    /// `--keep-sentinels`: `--group create` leaves the sentinels alone.
+    pub(crate) keeps_sentinels: bool,
 }
 
 /// The options that begin with `--vset-recall-`.
@@ -213,6 +215,10 @@ impl Options {
             !(self.appends_input && self.input_tag.is_some()),
             "Options -x and -X are mutually exclusive."
         );
+        ensure!(
+            !self.keeps_sentinels || self.sentinels.is_empty(),
+            "Options --sentinels and --keep-sentinels are mutually exclusive."
+        );
         let has_socket = self.target.socket.is_some();
         ensure!(
             !(has_socket && self.follows_redirects),
@@ -278,6 +284,7 @@ impl Options {
             "--vset-recall-count" => self.recall.count = args.parsed::<u32>()?.max(1),
             "--vset-recall-ef" => self.recall.ef = args.parsed::<u32>()?.max(1),
             "--group" => self.take_group_words(args)?,
+            "--keep-sentinels" => self.keeps_sentinels = true,
             "--sentinels" => {
                 self.sentinels = args.parsed::<String>()?.split(',').map(str::to_owned).collect();
             }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::node::{AT_LENGTH, Node, PROMPTLY, State, put_primary_last};
+use super::node::{AT_LENGTH, Node, PROMPTLY, State, check_names, put_primary_last};
 use crate::connection::{field, string};
 use crate::options::Options;
 use crate::say;
@@ -22,9 +22,18 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<()> {
     let mut sentinels = Node::connect_all(options, &options.sentinels)?;
     let list = Vec::from_iter(nodes.iter().map(|node| node.name.as_str())).join(" ");
 
+    check_names(&mut nodes)?;
     let replicas = check(&mut nodes, &list)?;
     put_primary_last(&mut nodes)?;
     let monitored = find_monitors(&mut nodes, &mut sentinels)?;
+
+    let watching =
+        nodes.last_mut().context("Name the nodes.")?.state()?.number("sentinels_watching");
+    ensure!(
+        watching <= monitored.len() as u64 || options.keeps_sentinels,
+        "Sentinels that watch the primary: {watching}. Name them all, as in --sentinels \
+         HOST:PORT,HOST:PORT, or give --keep-sentinels. Nothing was changed."
+    );
 
     let moved = move_over(&mut nodes, replicas, &list).and_then(|()| {
         monitored.iter().try_for_each(|(at, name)| retire(&mut sentinels[*at], name))
@@ -39,22 +48,20 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<()> {
         }
     }
     say!("The nodes now elect their leader by themselves.");
+    if options.keeps_sentinels {
+        say!("Replace the sentinels now, because they may name the wrong node after an election.");
+    }
     Ok(())
 }
 
 /// Refuses nodes that cannot form this group. Returns its `min-sync-replicas`.
 fn check(nodes: &mut [Node], list: &str) -> Result<usize> {
     let words = |list: &str| BTreeSet::from_iter(list.split_whitespace().map(str::to_owned));
-    let mut run_ids = BTreeSet::new();
     let mut values = BTreeSet::new();
 
     for node in nodes.iter_mut() {
         let state = node.state()?;
         ensure!(state.text("cluster_enabled") != "1", "{node} is in a cluster.");
-        ensure!(
-            run_ids.insert(state.text("run_id").to_owned()),
-            "{node} is named twice. Name each node once, with its port, not its primary-port."
-        );
 
         let own = node.setting("group-peers")?;
         ensure!(
@@ -92,12 +99,6 @@ fn find_monitors(nodes: &mut [Node], sentinels: &mut [Node]) -> Result<Vec<(usiz
         }
     }
 
-    let watching = states.last().map_or(0, |primary| primary.number("sentinels_watching"));
-    ensure!(
-        watching <= monitored.len() as u64,
-        "Sentinels that watch the primary: {watching}. Name them all, as in --sentinels \
-         HOST:PORT,HOST:PORT. Nothing was changed."
-    );
     Ok(monitored)
 }
 

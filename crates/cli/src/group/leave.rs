@@ -8,13 +8,16 @@
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::node::{Node, PROMPTLY, State, put_primary_last};
+use super::node::{Node, PROMPTLY, State, check_names, put_primary_last};
 use crate::options::Options;
 use crate::say;
 
 pub(super) fn run(options: &Options) -> Result<()> {
     let nodes = Node::connect_all(options, &find_names(options)?);
     let mut nodes = nodes.context("All nodes must answer. Nothing was changed")?;
+    check_names(&mut nodes)?;
+    nodes.iter_mut().try_for_each(refuse_sentinel_port)?;
+
     let at = await_leader(&mut nodes)?;
     let mut leader = nodes.remove(at);
 
@@ -51,6 +54,16 @@ fn find_names(options: &Options) -> Result<Vec<String>> {
         }
     }
     Ok(members)
+}
+
+/// That port needs the list. Applications may depend on it, so the operator must close it.
+fn refuse_sentinel_port(node: &mut Node) -> Result<()> {
+    ensure!(
+        node.connection.setting("sentinel-port")?.is_none_or(|port| port == "0"),
+        "{node} has a sentinel-port, which ends with the group. Move its clients, and run --group \
+         call CONFIG SET sentinel-port 0. Nothing was changed."
+    );
+    Ok(())
 }
 
 /// The index of the leader.

@@ -1,9 +1,10 @@
 //! One node of a group: its state, the changes of its configuration, and waits for their effect.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::connection::{Connection, Info, field};
 use crate::options::Options;
@@ -196,6 +197,24 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// Refuses names that do not stand for one node each. A `primary-port` would follow the elections.
+pub(super) fn check_names(nodes: &mut [Node]) -> Result<()> {
+    let mut run_ids = BTreeSet::new();
+
+    for node in nodes {
+        let port = node.target.port.to_string();
+        ensure!(
+            node.setting("primary-port")? != port && node.setting("tls-primary-port")? != port,
+            "{node} is a primary-port. Name each node by its port. Nothing was changed."
+        );
+        ensure!(
+            run_ids.insert(node.state()?.text("run_id").to_owned()),
+            "The node at {node} is named twice. Name each once, by its port. Nothing was changed."
+        );
+    }
+    Ok(())
 }
 
 /// Waits until one node is the primary and all others follow it, and moves that node to the end.

@@ -187,6 +187,7 @@ fn create_moves_a_sentinel_installation_over_under_load_and_can_be_repeated() {
 
     let create = format!("--group create {}", names(&nodes));
     tool(&create, "").ends(1, &["--sentinels", "Nothing was changed"]);
+    let keep = format!("{create} --keep-sentinels");
     let create = format!("{create} --sentinels {}", address(&sentinel));
 
     // An earlier run has ended after its first command.
@@ -200,11 +201,14 @@ fn create_moves_a_sentinel_installation_over_under_load_and_can_be_repeated() {
                 written.store(writer.integer("INCR orders"), SeqCst);
             }
         });
-        let ran = tool(&create, "");
+        let ran = tool(&keep, "");
         is_over.store(true, SeqCst);
         ran
     });
-    ran.ends(0, &["SENTINEL REMOVE m", "by themselves"]);
+    ran.ends(0, &["by themselves", "Replace the sentinels"]);
+    nodes[0].awaits_advice("A sentinel still watches");
+
+    tool(&create, "").ends(0, &["SENTINEL REMOVE m"]);
     assert_eq!(sentinel.client().shown("SENTINEL MASTERS"), "[]");
 
     wait_until("it has gone", || {
@@ -228,6 +232,11 @@ fn create_refuses_a_wrong_list_and_takes_back_a_step_that_stops_the_primary() {
     create(&format!("{} {}", names(&nodes[..2]), names(&nodes[..1]))).ends(1, &["named twice"]);
 
     let mut primary = nodes[0].server.client();
+    let primary_port = free_port();
+    primary.ok(&format!("CONFIG SET primary-port {primary_port}"));
+    create(&format!("127.0.0.1:{primary_port} {}", names(&nodes[1..])))
+        .ends(1, &["is a primary-port"]);
+
     primary.ok("CONFIG SET masterauth wrong sync-timeout 100");
     create(&names(&nodes)).ends(1, &["masterauth", "run the same command again"]);
     wait_until("the primary serves", || primary.shown("SET k v") == "OK");
