@@ -68,6 +68,41 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is in a cluster that is down or cannot fail over'
           description: *next
+      - alert: OchreGroup
+        expr: ochre_finding_level{rule="group"} > 0
+        for: 10s
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is in no working group, misses a node of it, or has a leftover sentinel'
+          description: *next
+      - alert: OchreGroupDrift
+        expr: ochre_finding_level{rule="group-drift"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has other users or directives than a node of its group'
+          description: *next
+      - alert: OchreGroupRestarted
+        expr: ochre_finding_level{rule="group-restarted"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is in a group that was founded again, and may have lost writes'
+          description: *next
+      - alert: OchreGroupFiles
+        expr: ochre_finding_level{rule="group-files"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} overrides appendonly or appendfsync in a group'
+          description: *next
+      - alert: OchreGroupAutomatic
+        expr: ochre_finding_level{rule="group-automatic"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has group-restart automatic, which may lose writes'
+          description: *next
       - alert: OchreMajority
         expr: ochre_finding_level{rule="majority"} > 0
         for: 0m

@@ -66,6 +66,12 @@ async function load() {
 function verdict({ info, replicas, nodes, timeout }) {
   const best = replicas.find(it => it.state === 'online');
   const sentinels = Number(info.sentinels_watching);
+  if (info.group_problem) return [t('This node is in no working group'), info.group_problem];
+  if (info.group_leader)
+    return [
+      t('{0} leads the group', info.group_leader),
+      t('{0} of {1} nodes answer.', info.group_nodes_up, info.group_nodes),
+    ];
   if (info.role === 'slave') {
     const primary = `${info.master_host}:${info.master_port}`;
     return [
@@ -167,6 +173,18 @@ function slotMap({ nodes = [], stats = [], moves = [] }) {
 }
 
 /** @param {Topology} topology */
+function group({ info }) {
+  const rows = Object.keys(info)
+    .filter(name => /^group_node\d/.test(name))
+    .map(name => partsOf(info[name]))
+    .map(it => [
+      [mono(it.address), it.address === info.group_self && dim(` ${t('this node')}`)],
+      it.state === 'silent' ? h('span', { class: 'red' }, t('does not answer')) : it.state,
+    ]);
+  return [heading('h2', t('Nodes')), wide(t('Nodes'), [t('Node'), t('State')], rows)];
+}
+
+/** @param {Topology} topology */
 function readiness({ info, replicas, nodes, timeout = 0 }) {
   const change = S.events.find(it => it.text[1].startsWith('This server became'));
   return [
@@ -176,7 +194,7 @@ function readiness({ info, replicas, nodes, timeout = 0 }) {
       [
         nodes
           ? [t('Votes'), t('{0} other primaries can vote, of {1} in all', info.cluster_other_voters, info.cluster_size)]
-          : [t('Sentinels'), info.sentinels_watching],
+          : !info.group_nodes && [t('Sentinels'), info.sentinels_watching],
         timeout > 0 && [t('Time to detect'), `${duration(timeout)} (cluster-node-timeout)`],
         [t('Last change of role'), change ? `${date(change.time)} ${say(change.text)}` : t('none since the start')],
       ].filter(row => row !== false),
@@ -261,7 +279,7 @@ export function nodes() {
   const peers = region(async () => {
     const it = await fresh();
     requestAnimationFrame(paint);
-    return [it.nodes && slotMap(it), readiness(it)];
+    return [it.nodes && slotMap(it), it.info.group_nodes && group(it), readiness(it)];
   }, 5);
   return [
     h('h1', { class: 'sr' }, t('Nodes and clients')),

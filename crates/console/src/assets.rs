@@ -81,7 +81,8 @@ mod tests {
     /// The page's texts are the literals of `t('...')`. The server's are those of `phrase!("...")`.
     #[test]
     fn every_text_has_a_translation_and_none_is_unused() {
-        const SERVER: [&str; 4] = [
+        const SERVER: [&str; 5] = [
+            include_str!("../../observe/src/findings/group.rs"),
             include_str!("../../observe/src/findings/mod.rs"),
             include_str!("../../observe/src/deletions.rs"),
             include_str!("../../engine/src/maintenance/recording.rs"),

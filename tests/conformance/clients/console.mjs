@@ -513,7 +513,8 @@ async function tailAndSettings(page) {
   assert.deepEqual(await redis.config('GET', 'console-label'), ['console-label', 'production']);
 }
 
-if (kind === 'sentinel' || kind === 'cluster') {
+const VERDICTS = { cluster: /takes over in about/, sentinel: /its 3 sentinels can promote/, group: /leads the group/ };
+if (kind in VERDICTS) {
   for (const variant of [{}, { lang: 'zh', theme: 'dark', width: 390 }]) {
     const page = await open(variant);
     await tour(page, 'full');
@@ -531,7 +532,8 @@ if (kind === 'sentinel' || kind === 'cluster') {
       assert.deepEqual(await redis.keys('*old'), []);
     }
     await show(page, 'nodes');
-    if (!variant.lang) await sees(page, kind === 'cluster' ? /takes over in about/ : /its 3 sentinels can promote/);
+    if (!variant.lang) await sees(page, VERDICTS[kind]);
+    if (!variant.lang && kind === 'group') await sees(page, 'does not answer');
   }
 } else if (kind === 'browse') {
   await fillServer();

@@ -1,5 +1,7 @@
 //! The fields of `group-peers` in INFO replication: this node's view of all listed nodes.
 
+use ochre_config::Settings;
+use ochre_config::snapshot::AppendSync;
 use ochre_observe::report::{Report, Table};
 use ochre_observe::{fields, parts};
 use ochre_replication::group::{ListedNode, Profile};
@@ -48,6 +50,20 @@ pub(super) fn add(server: &Observed, out: &mut Report) {
             OFFSET: status.map_or(0, |it| it.position.offset),
         );
         out.add_row(Table::GROUP_NODE, at, line);
+    }
+}
+
+/// Adds the settings with which the group can lose writes, for the section `Health`.
+pub(super) fn add_risks(settings: &Settings, out: &mut Report) {
+    if settings.group_peers.is_empty() {
+        return;
+    }
+
+    fields!(out, GROUP_RESTART_AUTOMATIC: settings.group_restarts);
+    if !settings.append_only {
+        fields!(out, GROUP_OVERRIDE: "appendonly");
+    } else if settings.append_sync != AppendSync::Always {
+        fields!(out, GROUP_OVERRIDE: "appendfsync");
     }
 }
 

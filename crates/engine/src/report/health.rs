@@ -71,6 +71,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
 
     symptoms(server, out);
     replication(server, out);
+    super::group::add_risks(settings, out);
     pending_output(server, out);
 
     for index in 0..engine.mailboxes.len() as u16 {

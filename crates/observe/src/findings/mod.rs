@@ -4,6 +4,8 @@
 //! The others warn of causes. Wrong advice is worse than none. So each rule has a floor below which it stays silent, and a test
 //! in which it must. `packaging/prometheus/alerts.yaml` has an alert for each rule.
 
+mod group;
+
 use crate::deletions::{Deletion, Verb};
 use crate::phrase;
 use crate::recorder::{Counter, LOOPS, Recorder, Sample};
@@ -84,6 +86,11 @@ const RULES: &[(&str, Rule)] = &[
     ("backup", backup),
     ("cluster", cluster),
     ("failed-node", failed_node),
+    ("group", group::nodes),
+    ("group-drift", group::drift),
+    ("group-restarted", group::restarted),
+    ("group-files", group::files),
+    ("group-automatic", group::automatic),
     ("majority", majority),
     ("volatile", volatile_group),
     ("primary-port", primary_port),
@@ -421,7 +428,10 @@ fn failed_node(evidence: &Evidence<'_>) -> Option<Advice> {
 fn volatile_group(evidence: &Evidence<'_>) -> Option<Advice> {
     let members = evidence.report.number(Field::SYNC_MEMBERS) as u64;
     let quorum = members / 2 + 1;
-    if (evidence.report.number(Field::SYNC_VOLATILE_MEMBERS) as u64) < quorum {
+    let volatile = evidence.report.number(Field::SYNC_VOLATILE_MEMBERS) as u64;
+
+    // With `group-peers`, each such member reports its own override.
+    if volatile < quorum || group::is_on(evidence.report) {
         return None;
     }
 
@@ -449,14 +459,18 @@ fn sentinel_on_primary_port(evidence: &Evidence<'_>) -> Option<Advice> {
     let detail =
         phrase!("Let it monitor port instead, or this node cannot rejoin after a failover.");
     let has_any = evidence.report.number(Field::PRIMARY_PORT_SENTINELS) > 0.0;
-    has_any.then(|| Advice::new(Action, title, detail, "nodes".into()))
+    (has_any && !group::is_on(evidence.report))
+        .then(|| Advice::new(Action, title, detail, "nodes".into()))
 }
 
 /// Reports a synchronous group that has stopped, that misses a member, or that has other replicas.
 fn majority(evidence: &Evidence<'_>) -> Option<Advice> {
     let report = evidence.report;
     let link = "nodes".into();
-    if let Some(reason) = report.get(Field::SYNC_REFUSAL) {
+    if group::has_outage(report) {
+        return None;
+    }
+    if let Some(reason) = report.get(Field::SYNC_REFUSAL).filter(|_| !group::is_on(report)) {
         let title = phrase!("The primary has no majority, and refuses commands on data");
         let detail = phrase!(
             "{0} Only ochre-cli --restart-group helps if most members are lost for good.",
@@ -515,7 +529,11 @@ fn replication(evidence: &Evidence<'_>) -> Option<Advice> {
             replica.part(Part::IP)?,
             replica.part(Part::PORT)?
         );
-        let detail = phrase!("A failover to it would lose {0} of writes. repl-backpressure-size makes writers wait for it.", size(behind));
+        let detail = if group::is_on(report) {
+            phrase!("It has not confirmed the last {0} of writes.", size(behind))
+        } else {
+            phrase!("A failover to it would lose {0} of writes. repl-backpressure-size makes writers wait for it.", size(behind))
+        };
         Some(Advice::new(Look, title, detail, link.clone()))
     })
 }
@@ -550,6 +568,11 @@ fn missing_link(report: &Report) -> Option<Advice> {
         return Some(Advice::new(Look, title, detail, link));
     }
 
+    // A follower without a leader has no address to name, and the rule `group` gives the reason.
+    if report.get(Field::GROUP_PROBLEM).is_some() {
+        return None;
+    }
+
     let host = report.text(Field::MASTER_HOST);
     let port = report.number(Field::MASTER_PORT);
     let detail =
@@ -575,7 +598,10 @@ fn resync(evidence: &Evidence<'_>) -> Option<Advice> {
 fn set_aside(evidence: &Evidence<'_>) -> Option<Advice> {
     let lacked_s = evidence.report.get(Field::LACKED_WRITES_SECONDS_AGO).and_then(Value::number);
     let is_waiting = evidence.report.get(Field::WAITING_FOR_FAILOVER).is_some();
-    if lacked_s.is_some_and(|ago_s| ago_s < HOUR_S as f64) && !is_waiting {
+    if lacked_s.is_some_and(|ago_s| ago_s < HOUR_S as f64)
+        && !is_waiting
+        && !group::is_on(evidence.report)
+    {
         let title = phrase!("This primary has restarted without writes that a replica had");
         let detail = phrase!(
             "If it has not synchronized yet, run REPLICAOF NO ONE on it. Otherwise look for dump.rdb.before-resync in its directory."

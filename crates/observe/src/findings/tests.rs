@@ -260,3 +260,56 @@ fn the_age_of_the_first_eviction_is_exact_to_the_second() {
     let detail = findings[0].detail.to_string();
     assert_eq!(detail, "Memory reached maxmemory 45 s ago. 46 keys were evicted since.");
 }
+
+#[test]
+fn a_node_without_a_leader_gets_only_the_advice_of_its_group() {
+    let found = with_fields!(
+        GROUP_NODES: 3, GROUP_PROBLEM: "No leader", SYNC_REFUSAL: "No leader", SYNC_MISSING: "a:1 (lost)",
+        MASTER_HOST: "?", MASTER_LINK_DOWN_SINCE_SECONDS: 60, LACKED_WRITES_SECONDS_AGO: 1
+    );
+    assert_eq!(found, "This node is in no working group");
+    assert_eq!(with_fields!(GROUP_NODES: 3, GROUP_OTHER_USERS: "", GROUP_RESTART_AUTOMATIC: 0), "");
+}
+
+#[test]
+fn a_silent_node_of_a_group_is_reported_once() {
+    let with_state = |state: &str| {
+        titles(|it| {
+            fields!(it.report, GROUP_NODES: 3, SYNC_MISSING: "a:1");
+            it.report.add_row(Table::GROUP_NODE, 0, parts!(ADDRESS: "a:1", STATE: state));
+        })
+    };
+    assert_eq!(with_state("silent"), "No answer from a:1");
+    assert_eq!(with_state("member"), "The group misses a member");
+}
+
+#[test]
+fn a_group_needs_no_sentinel() {
+    let found = with_fields!(GROUP_NODES: 3, PRIMARY_PORT_SENTINELS: 1);
+    assert_eq!(found, "A sentinel still watches this node");
+    assert_eq!(with_fields!(SENTINELS_WATCHING: 3, CONNECTED_SLAVES: 2), "");
+}
+
+#[test]
+fn other_users_and_directives_are_reported_with_their_nodes() {
+    assert_eq!(with_fields!(GROUP_OTHER_USERS: "a:1"), "Other users are on a:1");
+    assert_eq!(with_fields!(GROUP_OTHER_DIRECTIVES: "b:1"), "Other directives are on b:1");
+}
+
+#[test]
+fn a_new_founding_is_reported_for_a_day() {
+    assert_eq!(
+        with_fields!(GROUP_RESTART_TIME: NOW - 86_399),
+        "The group was founded again 24 h ago"
+    );
+    assert_eq!(with_fields!(GROUP_RESTART_TIME: NOW - 86_400), "");
+}
+
+#[test]
+fn the_settings_that_can_cost_a_group_writes_are_reported() {
+    let found = with_fields!(
+        GROUP_NODES: 3, GROUP_OVERRIDE: "appendfsync", GROUP_RESTART_AUTOMATIC: 1,
+        SYNC_MEMBERS: 3, SYNC_VOLATILE_MEMBERS: 3
+    );
+    assert_eq!(found, "appendfsync is overridden under group-peers; group-restart is automatic");
+}

@@ -114,6 +114,7 @@ impl Scrape {
 
         scrape.tables(report);
         scrape.link(&fields);
+        scrape.group(report);
         scrape
     }
 
@@ -209,6 +210,29 @@ impl Scrape {
             let sample = fields.get(field.as_str()).map(|value| (&primary, number(value)));
             self.family(name, &format!("The field {field} of the report."), sample);
         }
+    }
+
+    /// Prints this node's view of the nodes of `group-peers`.
+    fn group(&mut self, report: &Report) {
+        if report.get(Field::GROUP_NODES).is_none() {
+            return;
+        }
+
+        let has_leader = f64::from(!report.text(Field::GROUP_LEADER).is_empty());
+        let help = "1 while this node leads its group, or hears the leader.";
+        self.family("ochre_group_has_leader", help, [("", has_leader)]);
+
+        for (name, field) in [
+            ("ochre_group_nodes_with_other_users", Field::GROUP_OTHER_USERS),
+            ("ochre_group_nodes_with_other_directives", Field::GROUP_OTHER_DIRECTIVES),
+        ] {
+            let nodes = report.text(field).split_whitespace().count() as f64;
+            self.family(name, &format!("The number of nodes in the field {field}."), [("", nodes)]);
+        }
+
+        let names = [("node", Part::ADDRESS), ("state", Part::STATE)];
+        let states = report.rows(Table::GROUP_NODE).map(|(_, row)| (labels_of(row, &names), 1.0));
+        self.family("ochre_group_node_info", "The state of each listed node.", states);
     }
 
     /// Adds each command's latency histogram, with buckets from 4 microseconds to a second.
@@ -327,5 +351,23 @@ mod tests {
             assert!(text.contains(line), "{line} is not in {text}");
         }
         assert!(text.ends_with("# EOF\n") && !text.contains("redis_commands_total"));
+        assert!(!text.contains("ochre_group"));
+    }
+
+    #[test]
+    fn a_group_shows_its_nodes_and_their_differences() {
+        let mut report = Report::default();
+        fields!(report, GROUP_NODES: 3, GROUP_LEADER: "", GROUP_OTHER_USERS: "a:1 b:1");
+        report.add_row(Table::GROUP_NODE, 0, parts!(ADDRESS: "a:1", STATE: "silent"));
+        let text = Scrape::new(&report, Format::Prometheus).finish();
+        for line in [
+            "ochre_group_nodes 3",
+            "ochre_group_has_leader 0",
+            "ochre_group_nodes_with_other_users 2",
+            "ochre_group_nodes_with_other_directives 0",
+            r#"ochre_group_node_info{node="a:1",state="silent"} 1"#,
+        ] {
+            assert!(text.lines().any(|it| it == line), "{line} is not in {text}");
+        }
     }
 }

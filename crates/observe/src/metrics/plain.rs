@@ -178,4 +178,7 @@ pub(super) const PLAIN: &[Metric<Field>] = &[
     metric(Field::RECOVERABLE_SINCE_TIME, "ochre_recoverable_since_timestamp_seconds"),
     metric(Field::CERTIFICATE_EXPIRY_TIME, "ochre_tls_certificate_expiry_timestamp_seconds"),
     metric(Field::CLUSTER_MIGRATIONS, "ochre_slot_migrations"),
+    metric(Field::GROUP_NODES, "ochre_group_nodes"),
+    metric(Field::GROUP_NODES_UP, "ochre_group_nodes_up"),
+    metric(Field::GROUP_RESTART_TIME, "ochre_group_restart_timestamp_seconds"),
 ];

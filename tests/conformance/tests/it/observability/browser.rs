@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use ochre_conformance::libraries::{check_types, node};
-use ochre_testkit::{Client, Program, Server, login};
+use ochre_testkit::raw::wait_for;
+use ochre_testkit::{Client, Program, Server, free_port, login};
 
 use super::open_port;
 use crate::cluster::nodes::Cluster;
@@ -59,4 +60,18 @@ fn every_screen_works_in_a_cluster() {
     let lines = "requirepass sesame\nmasterauth sesame\nrepl-ping-replica-period 1";
     let cluster = Cluster::start_with(&[&Program::Ochre; 6], 3, lines);
     visit("cluster", cluster.0[0].client(), cluster.0[0].port());
+}
+
+#[test]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
+fn every_screen_works_in_a_group_that_elects_by_itself() {
+    let ports = [(); 3].map(|()| free_port().to_string());
+    let [a, b, c] = ports.each_ref().map(|port| format!("127.0.0.1:{port}"));
+    let mut servers =
+        ports.map(|port| Server::ochre(&["--port", &port, "--group-peers", &a, &b, &c]));
+
+    let leads = |it: &Server| it.client().info("replication", "sync_state") == "leader";
+    let leader = wait_for("a node leads", || servers.iter().position(leads));
+    servers[(leader + 1) % 3].kill();
+    visit("group", servers[leader].client(), servers[leader].port());
 }
