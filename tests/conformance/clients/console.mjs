@@ -1,6 +1,6 @@
 // Drives the console in Chromium. Arguments: the run, the server's port, the console's port, and a user.
 //
-// The run is `quick`, `all`, `browse`, `sentinel` or `cluster`. Every visit fails on an axe-core violation, an
+// The run is `quick`, `all`, `browse`, `sentinel`, `group` or `cluster`. Every visit fails on an axe-core violation, an
 // error of the page, a foreign request or sideways scrolling.
 // OCHRE_CONSOLE_PICTURES names a directory for a screenshot of each visit.
 

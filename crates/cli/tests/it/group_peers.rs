@@ -233,7 +233,7 @@ fn create_refuses_a_wrong_list_and_takes_back_a_step_that_stops_the_primary() {
 
     let mut primary = nodes[0].server.client();
     let primary_port = free_port();
-    primary.ok(&format!("CONFIG SET primary-port {primary_port}"));
+    primary.ok(&format!("CONFIG SET maxclients 100 primary-port {primary_port}"));
     create(&format!("127.0.0.1:{primary_port} {}", names(&nodes[1..])))
         .ends(1, &["is a primary-port"]);
 
