@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::state::clients::{ClientInfo, FLAG_PRIMARY_PORT};
+use crate::state::clients::{ClientInfo, FLAG_DISMISSED, FLAG_PRIMARY_PORT};
 use crate::state::group::leader_term::HeldOutput;
 use crate::state::mailbox::Push;
 use crate::state::primary_port::{Introduction, RelayingNode};
@@ -444,6 +444,17 @@ impl Session {
     #[inline]
     pub fn uses_primary_port(&self) -> bool {
         self.info.has_flag(FLAG_PRIMARY_PORT)
+    }
+
+    /// Whether the client must leave, because it has connected to a primary that is now demoted.
+    #[inline]
+    pub fn is_dismissed(&self) -> bool {
+        self.info.has_flag(FLAG_DISMISSED)
+    }
+
+    /// Whether the server may close the connection in a hand-over, so that no reset must discard a reply.
+    pub fn is_closed_gently(&self) -> bool {
+        self.uses_primary_port() || self.is_dismissed()
     }
 
     /// Whether the client's next command must wait.

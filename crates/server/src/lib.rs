@@ -2,7 +2,7 @@
 //! program `ochre-server` is the same server with a process of its own.
 //!
 //! The directories are layers. Each imports only those before it: `process`, `sockets`, `web`, `persist`,
-//! `link`, `cluster`, `sentinel`, `check`, `event_loop`, `start`.
+//! `link`, `cluster`, `sentinel`, `sentinel_port`, `check`, `event_loop`, `start`.
 
 #![cfg_attr(
     test,
@@ -16,6 +16,7 @@ mod link;
 mod persist;
 mod process;
 mod sentinel;
+mod sentinel_port;
 mod sockets;
 mod start;
 #[cfg(test)]

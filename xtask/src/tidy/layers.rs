@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["link"],
             &["cluster"],
             &["sentinel"],
+            &["sentinel_port"],
             &["check"],
             &["event_loop"],
             &["start"],

@@ -515,6 +515,12 @@ settings! {
         pub group_peers: Vec<String> = "group-peers",
         /// Whether `group-restart` is `automatic`.
         pub group_restarts: bool = { get!(config, "group-restart", i64) == 1 },
+        /// The name under which `sentinel-port` reports the group.
+        pub group_name: String = "group-name",
+        /// The TCP port for clients of Sentinel; 0 for none.
+        pub sentinel_port: u16 = "sentinel-port",
+        /// The password of that port; empty for none.
+        pub sentinel_port_password: Vec<u8> = "sentinel-port-password",
         /// The time that a client waits for a majority of the group, in milliseconds.
         pub sync_timeout_ms: i64 = "sync-timeout",
         /// Healthy replicas required for writes; 0 to disable.

@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Addresses to listen on. `*` is every IPv4 address, and `::*` every IPv6 address. The \
          prefix `-` makes an address optional.",
     )
-    .actions(&["bind"]),
+    .actions(&["bind", "sentinel-port"]),
     row(
         "bind-source-addr",
         Kind::Text,

@@ -96,7 +96,7 @@ pub(super) const ROWS: &[Directive] = &[
          `appendonly yes` and `appendfsync always` the defaults, and `requirepass` the default of \
          `masterauth`. See docs/group.md.",
     )
-    .actions(&["check-group"])
+    .actions(&["check-group", "check-sentinel-port"])
     .denied_while_loading(),
     row(
         "group-restart",
@@ -105,6 +105,18 @@ pub(super) const ROWS: &[Directive] = &[
         "Whether a group that has lost its majority waits for an operator, or starts again from its \
          best copy and may lose writes.",
     ),
+    row("group-name", Kind::Label(255), "mymaster", "The name that clients ask `sentinel-port` for.")
+        .actions(&["check-sentinel-port"]),
+    row(
+        "sentinel-port",
+        number(0, 65535),
+        "0",
+        "TCP port on which a node of `group-peers` answers clients that are configured for Sentinel; 0 \
+         disables it. See docs/sentinel-port.md.",
+    )
+    .actions(&["check-sentinel-port", "open-files", "sentinel-port"]),
+    row("sentinel-port-password", Kind::Text, "", "Password of `sentinel-port`; empty for none.")
+        .sensitive(),
     row(
         "sync-timeout",
         count(100, INT_MAX, "milliseconds"),

@@ -12,7 +12,7 @@ use ochre_config::{Config, Id};
 use ochre_replication::group::{Address, Digests, NodeId, RoleChange, Vitals};
 
 use super::survey::{Reach, survey};
-use super::{failover, group, history, replication};
+use super::{failover, group, history, replication, sentinel_port};
 use crate::engine::Engine;
 use crate::state::failover::FailoverRequest;
 use crate::state::group::KnownDigests;
@@ -119,8 +119,12 @@ pub fn change_role(engine: &'static Engine) {
                     .host
                     .log(&format!("{host}:{port} leads the group. Following it from now on."));
             }
+            let is_demoted = !engine.primary_link.is_on() || engine.failover.is_on();
             failover::update_replicaof(engine, None);
             engine.primary_link.follow(leader.unwrap_or_else(Primary::unknown));
+            if is_demoted {
+                sentinel_port::dismiss_clients(engine);
+            }
             failover::give_up(engine, &role);
         }
         RoleChange::HandOver(successor) => {

@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering;
 use ochre_base::clock::SteadyTime;
 use ochre_config::{Config, Value, table};
 
-use crate::actions::{elector, group, replication};
+use crate::actions::{elector, group, replication, sentinel_port};
 use crate::engine::Engine;
 use crate::state::failover::{FailoverRequest, RoleChange, Stage};
 use crate::state::mailbox::Message;
@@ -106,6 +106,7 @@ fn hands_over(engine: &Engine, version: u64) -> bool {
 pub fn complete(engine: &Engine, version: u64) {
     let role = engine.failover.change_role();
     if hands_over(engine, version) {
+        sentinel_port::dismiss_clients(engine);
         end(engine, &role, "Failover complete");
     }
 }

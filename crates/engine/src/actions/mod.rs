@@ -19,6 +19,7 @@ pub mod primary_port;
 pub mod pubsub;
 pub mod replication;
 pub mod restart;
+mod sentinel_port;
 pub mod shutdown;
 pub mod slowlog;
 mod statistics;

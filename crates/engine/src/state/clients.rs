@@ -251,6 +251,9 @@ pub const FLAG_PRIMARY_PORT: u32 = 1 << 23;
 /// This replica passes the client's bytes on to its primary.
 pub const FLAG_RELAYED: u32 = 1 << 24;
 
+/// The client was connected when this primary with `sentinel-port` was demoted, and so must leave.
+pub const FLAG_DISMISSED: u32 = 1 << 25;
+
 /// The beginning of the name that a sentinel gives its connections.
 pub(crate) const SENTINEL_PREFIX: &str = "sentinel-";
 

@@ -710,7 +710,7 @@ impl EventLoop {
         }
         delivery::disconnect(self.engine, session, self.worker.now.steady_ms.second());
 
-        if session.uses_primary_port() || session.introduction.is_some() {
+        if session.is_closed_gently() || session.introduction.is_some() {
             self.release_socket(connection);
         } else {
             connection.socket.close_notify();

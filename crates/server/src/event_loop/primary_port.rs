@@ -12,7 +12,8 @@
 //! arrives as an ordinary client, and starts anew after its introduction.
 //!
 //! **Invariant.** In a planned hand-over or stop, each command that has run is answered. So no connection
-//! is closed while a reply is on its way, and each close lingers ([`crate::sockets::lingering`]).
+//! is closed while a reply is on its way, and each close lingers ([`crate::sockets::lingering`]). The clients
+//! that a demoted primary with `sentinel-port` has dismissed leave in the same way.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -245,6 +246,7 @@ impl EventLoop {
                         self.dismiss(index);
                     }
                 }
+                Phase::Commands if session.is_dismissed() => self.dismiss(index),
                 Phase::Commands | Phase::Handshake { .. } => {}
             }
         }
@@ -341,7 +343,7 @@ impl EventLoop {
             let index = message.client().and_then(|client| self.io.connections.index_of(client));
             if let Message::Hold { .. } | Message::Served { .. } = message
                 && let Some(connection) = index.and_then(|index| self.io.connections.here(index))
-                && connection.session.uses_primary_port()
+                && connection.session.is_closed_gently()
             {
                 connection.session.close_after_reply = true;
                 self.receive(message);
@@ -351,7 +353,7 @@ impl EventLoop {
         let mut has_open = false;
         for index in self.io.connections.indices() {
             let Some(connection) = self.io.connections.here(index) else { continue };
-            if !connection.session.uses_primary_port() {
+            if !connection.session.is_closed_gently() {
                 continue;
             }
 

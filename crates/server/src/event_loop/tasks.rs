@@ -116,9 +116,11 @@ fn may_expire(engine: &Engine, worker: &Worker) -> bool {
     may_expire_own_keys(engine, worker) && !worker.keeps_expired(engine) && !engine.failover.is_on()
 }
 
-/// A primary without the directive can still have clients that its replicas relay.
+/// A primary without the directive can still have clients that its replicas relay. The same tasks close
+/// the clients that `sentinel-port` has dismissed.
 fn uses_primary_port(engine: &Engine, worker: &Worker) -> bool {
-    worker.runtime.settings.has_primary_port() || engine.primary_port.is_used()
+    let settings = &worker.runtime.settings;
+    settings.has_primary_port() || settings.sentinel_port != 0 || engine.primary_port.is_used()
 }
 
 fn charge_cpu_time(event_loop: &mut EventLoop) {

@@ -15,7 +15,9 @@ const LOOPS_WITHIN: u64 = 5;
 
 /// Raises the open file limit for `maxclients` connections. The error is the number that fits.
 pub(crate) fn allow(settings: &Settings, loops: usize) -> Result<(), u32> {
-    let files_each = if settings.has_primary_port() { 2 } else { 1 };
+    // `sentinel-port` has up to `maxclients` connections of its own.
+    let files_each =
+        1 + u64::from(settings.has_primary_port()) + u64::from(settings.sentinel_port != 0);
     allow_files(u64::from(settings.maxclients) * files_each, loops)
         .map_err(|most| u32::try_from(most / files_each).unwrap_or(u32::MAX))
 }

@@ -21,6 +21,7 @@ use super::host::Process;
 use crate::link::members;
 use crate::persist::aof::rewrite::After;
 use crate::process::{allocator, container, crash, enter_dir, instance, log, open_files, reason};
+use crate::sentinel_port;
 use crate::sockets::tls::Tls;
 use crate::web::console::Console;
 use crate::web::metrics::Metrics;
@@ -30,6 +31,7 @@ use crate::web::port::PortError;
 const ACTIONS: &[(&str, Action)] = &[
     ("check-group", Fallible(check_group)),
     ("check-primary-port", Fallible(check_primary_port)),
+    ("check-sentinel-port", Fallible(check_sentinel_port)),
     ("open-files", Fallible(allow_open_files)),
     // TLS comes before the ports, so that their first clients can use it.
     ("tls", Fallible(load_tls)),
@@ -39,6 +41,7 @@ const ACTIONS: &[(&str, Action)] = &[
     ("console", Fallible(|change| move_web_port(change, open_console))),
     ("listen", Fallible(|change| listen(change, Cause::Port))),
     ("bind", Fallible(|change| listen(change, Cause::Bind))),
+    ("sentinel-port", Fallible(|change| move_web_port(change, open_sentinel_port))),
     ("allocator-thread", Final(switch_allocator_thread)),
     ("check-maxmemory", Final(|change| container::check_maxmemory(change.settings))),
     ("note-writable", Final(note_writable)),
@@ -122,6 +125,14 @@ pub(super) enum Cause {
         "tls-primary-port needs tls-replication yes, or a replica would pass its clients on in clear text"
     )]
     PrimaryPortInClearText,
+    #[error("sentinel-port cannot be used by a sentinel or in a cluster. Remove it")]
+    SentinelPortInOtherMode,
+    #[error("sentinel-port needs group-peers. List the nodes there, or set sentinel-port to 0")]
+    SentinelPortWithoutPeers,
+    #[error("sentinel-port has the same number as {0}. Change one of them")]
+    SentinelPortTaken(&'static str),
+    #[error("group-name cannot be empty. Set it to the name that the clients ask for")]
+    NoGroupName,
     #[error("{}", reason(.0))]
     Directory(io::Error),
     #[error(
@@ -244,7 +255,8 @@ pub(super) fn run_at_start(
 ) -> Result<(), Cause> {
     let change = Change { process, engine, settings };
     open_metrics(&change)?;
-    open_console(&change)
+    open_console(&change)?;
+    open_sentinel_port(&change)
 }
 
 /// Refuses a `group-peers` that cannot work with the other settings.
@@ -296,6 +308,34 @@ pub(super) fn validate_primary_port(engine: &Engine, settings: &Settings) -> Res
         return Err(Cause::PrimaryPortInClearText);
     }
     Ok(())
+}
+
+fn check_sentinel_port(change: &Change<'_>) -> Result<Undo, Cause> {
+    validate_sentinel_port(change.engine, change.settings).map(|()| Undo::RunAgain)
+}
+
+/// Refuses a `sentinel-port` that cannot work with the other settings.
+pub(super) fn validate_sentinel_port(engine: &Engine, settings: &Settings) -> Result<(), Cause> {
+    let others = [
+        ("port", settings.port),
+        ("tls-port", settings.tls.port),
+        ("primary-port", settings.primary_port),
+        ("tls-primary-port", settings.tls.primary_port),
+        ("metrics-port", settings.web.metrics.port),
+        ("console-port", settings.web.console.port),
+    ];
+    let same = others.into_iter().find(|(_, port)| *port == settings.sentinel_port);
+
+    match same {
+        _ if settings.sentinel_port == 0 => Ok(()),
+        _ if settings.cluster.enabled || engine.is_sentinel() => {
+            Err(Cause::SentinelPortInOtherMode)
+        }
+        _ if settings.group_peers.is_empty() => Err(Cause::SentinelPortWithoutPeers),
+        _ if settings.group_name.is_empty() => Err(Cause::NoGroupName),
+        Some((name, _)) => Err(Cause::SentinelPortTaken(name)),
+        None => Ok(()),
+    }
 }
 
 fn allow_open_files(&Change { process, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
@@ -356,6 +396,11 @@ fn open_console(&Change { process, engine, settings }: &Change<'_>) -> Result<()
     let place = &settings.web.console;
     let site = Console::new(engine, process.entrance);
     process.console.change(place, process.clock, &process.listening.tls, site).map_err(Cause::Web)
+}
+
+fn open_sentinel_port(&Change { process, engine, settings }: &Change<'_>) -> Result<(), Cause> {
+    sentinel_port::change(&process.sentinel_port, engine, &process.listening.tls, settings)
+        .map_err(Cause::Web)
 }
 
 fn listen(change: &Change<'_>, refusal: Cause) -> Result<Undo, Cause> {

@@ -77,6 +77,7 @@ pub(crate) struct Process {
     pub(super) entrance: &'static dyn Entrance,
     pub(super) metrics: Port,
     pub(super) console: Port,
+    pub(super) sentinel_port: Port,
     /// The service manager that started the process.
     manager: Manager,
 }
@@ -119,13 +120,15 @@ impl Process {
             entrance: shared,
             metrics: Port::default(),
             console: Port::default(),
+            sentinel_port: Port::default(),
         }
     }
 
-    /// Closes the ports of the metrics and the console.
+    /// Closes the ports that have threads of their own: the metrics, the console and `sentinel-port`.
     pub(crate) fn close_web(&self) {
         self.metrics.close();
         self.console.close();
+        self.sentinel_port.close();
     }
 
     /// Stops the idle worker threads.

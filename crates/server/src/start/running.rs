@@ -268,6 +268,7 @@ impl Running {
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {
         super::actions::validate_peers(self.engine, settings)?;
         super::actions::validate_primary_port(self.engine, settings)?;
+        super::actions::validate_sentinel_port(self.engine, settings)?;
 
         let listening = &self.shared.listening;
         let port = if settings.port == 0 { settings.tls.port } else { settings.port };

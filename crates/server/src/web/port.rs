@@ -1,9 +1,11 @@
 //! An HTTP port: its listening sockets, and the thread that serves them without blocking.
+//! `sentinel-port` uses the same [`Port`], with a thread of another kind.
 //!
 //! Limits: [`CONNECTIONS_MAX`] connections. One more replaces the oldest that has not sent its whole
 //! request, so slow clients cannot lock others out.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,10 +27,10 @@ const BACKLOG: u32 = 128;
 /// Maximum poll timeout. After it, deadlines are checked and failed accepts are retried.
 const TICK: Duration = Duration::from_secs(1);
 /// The poll token of all sockets. There are so few that each wake-up checks them all.
-pub(super) const ANY: Token = Token(0);
+pub(crate) const ANY: Token = Token(0);
 
 /// The listening sockets. The thread ends when they are gone.
-type Listeners = Arc<Mutex<Vec<Listener>>>;
+pub(crate) type Listeners = Arc<Mutex<Vec<Listener>>>;
 
 /// An HTTP port that cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -83,20 +85,39 @@ impl Port {
         tls: &'static Tls,
         site: S,
     ) -> Result<(), PortError> {
+        let publicity = site.may_be_public(place);
+        let tls = place.has_tls.then_some(tls);
+        let serve = move |poll, listeners: &Listeners| serve(poll, listeners, clock, tls, site);
+
+        if let Some(first) = self.run(S::NAME, place, publicity, serve)? {
+            let scheme = if place.has_tls { "https" } else { "http" };
+            log::notice(&format!("Serving the {} at {scheme}://{first}{}", S::NAME, S::PATH));
+        }
+        Ok(())
+    }
+
+    /// Like [`Port::change`], for any protocol: the port's thread runs `serve`. `publicity` says whether it
+    /// may listen beyond loopback. Returns the first address if it has opened the port.
+    pub(crate) fn run(
+        &self,
+        name: &'static str,
+        place: &WebPort,
+        publicity: Result<(), Unprotected>,
+        serve: impl FnOnce(Poll, &Listeners) + Send + 'static,
+    ) -> Result<Option<SocketAddr>, PortError> {
         let mut open = self.0.lock();
         if open.as_ref().is_some_and(|open| open.place == *place) {
-            return Ok(());
+            return Ok(None);
         }
         *open = None;
         if place.port == 0 {
-            return Ok(());
+            return Ok(None);
         }
-        let failed = |cause| PortError { site: S::NAME, port: place.port, cause };
-        let (listeners, first) = listen(place, &site).map_err(failed)?;
-        *open = Some(start(place, listeners, clock, tls, site).map_err(failed)?);
-        let scheme = if place.has_tls { "https" } else { "http" };
-        log::notice(&format!("Serving the {} at {scheme}://{first}{}", S::NAME, S::PATH));
-        Ok(())
+
+        let failed = |cause| PortError { site: name, port: place.port, cause };
+        let (listeners, first) = listen(place, publicity).map_err(failed)?;
+        *open = Some(start(name, place, listeners, serve).map_err(failed)?);
+        Ok(Some(first))
     }
 
     /// Closes the port.
@@ -108,8 +129,8 @@ impl Port {
 /// Opens the sockets. Also returns the first one's address.
 fn listen(
     place: &WebPort,
-    site: &impl Site,
-) -> Result<(Vec<Listener>, std::net::SocketAddr), Cause> {
+    mut publicity: Result<(), Unprotected>,
+) -> Result<(Vec<Listener>, SocketAddr), Cause> {
     let mut listeners = Vec::new();
     let mut first = None;
     for word in &place.bind {
@@ -119,7 +140,7 @@ fn listen(
             None => return Err(Cause::UnknownAddress { word: word.clone() }),
         };
         if !addr.ip.is_loopback() {
-            site.may_be_public(place)?;
+            std::mem::replace(&mut publicity, Ok(()))?;
         }
         match Listener::tcp(addr.ip, place.port, BACKLOG) {
             Ok(listener) => listeners.push(listener),
@@ -131,13 +152,12 @@ fn listen(
     Ok((listeners, first.ok_or(Cause::NoAddress)?))
 }
 
-/// Starts the thread that serves `site` on these sockets.
-fn start<S: Site>(
+/// Starts the thread that serves these sockets.
+fn start(
+    name: &'static str,
     place: &WebPort,
     mut listeners: Vec<Listener>,
-    clock: &'static Clock,
-    tls: &'static Tls,
-    site: S,
+    serve: impl FnOnce(Poll, &Listeners) + Send + 'static,
 ) -> Result<Open, Cause> {
     let poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), ANY)?);
@@ -145,13 +165,12 @@ fn start<S: Site>(
         listener.register(poll.registry(), ANY)?;
     }
     let listeners = Arc::new(Mutex::new(listeners));
-    let tls = place.has_tls.then_some(tls);
     let thread_listeners = Arc::clone(&listeners);
     let thread_waker = Arc::clone(&waker);
-    instance::spawn(S::NAME, move || {
+    instance::spawn(name, move || {
         // The thread keeps the waker, because closing it would withdraw its last event.
         let _waker = thread_waker;
-        serve(poll, &thread_listeners, clock, tls, site);
+        serve(poll, &thread_listeners);
     })?;
     Ok(Open { place: place.clone(), listeners, waker })
 }

@@ -53,6 +53,7 @@ const STREAM_SCRIPT: Origins = 1 << 5;
 const RULES: &[Rule] = &[
     //   check                      applies to              armed while
     rule(checks::killed,            CLIENT,                 is_killed),
+    rule(checks::killed,            CLIENT,                 |cx| cx.session.is_dismissed()),
     rule(sync::unproven,            CLIENT,                 |cx| cx.session.info.has_flag(FLAG_UNPROVEN)),
     rule(checks::no_primary,        CLIENT,                 |cx| cx.session.uses_primary_port() && may_lack_primary(cx)),
     rule(checks::unread_output,     CLIENT,                 |cx| !cx.session.access.authenticated),

@@ -97,7 +97,7 @@ pub fn peer_config_of(settings: &Settings) -> PeerConfig {
         announced: Some(announced).filter(|it| !it.host.is_empty()),
         priority: replica.priority,
         restarts: settings.group_restarts,
-        sentinel_port: 0,
+        sentinel_port: settings.sentinel_port,
     }
 }
 
