@@ -26,7 +26,10 @@ await eventually("a replica has it", async () => (await replica.get("k")) === "b
 const port = async (r) => /tcp_port:(\d+)/.exec(await r.info("server"))[1];
 const before = await port(primary);
 const asked = new Redis(sentinels[0].port);
-await eventually("a failover begins", async () => (await asked.call("SENTINEL", "FAILOVER", "m")) === "OK");
+// Otherwise this is sentinel-port, which only reports.
+const isSentinel = (await asked.info()).includes("sentinel_tilt");
+const failOver = () => (isSentinel ? asked.call("SENTINEL", "FAILOVER", "m") : primary.call("FAILOVER"));
+await eventually("a failover begins", async () => (await failOver()) === "OK");
 await eventually("another primary", async () => (await port(primary)) !== before);
 
 // The same object goes on, with the new primary.

@@ -36,7 +36,10 @@ asked = redis.Redis(*sentinels[0], decode_responses=True)
 assert asked.sentinel_master("m")["num-slaves"] == 2
 asked.sentinel_ckquorum("m")  # Raises when there is none.
 assert len(asked.sentinel_sentinels("m")) == 2
-eventually("a failover begins", lambda: asked.execute_command("SENTINEL", "FAILOVER", "m"))
+if "sentinel_tilt" in asked.info():
+    eventually("a failover begins", lambda: asked.execute_command("SENTINEL", "FAILOVER", "m"))
+else:  # This is sentinel-port, which only reports.
+    eventually("a hand-over begins", lambda: primary.execute_command("FAILOVER"))
 eventually("another primary", lambda: sentinel.discover_master("m") != before)
 
 # The same object goes on, with the new primary.

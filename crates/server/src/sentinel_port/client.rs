@@ -92,6 +92,8 @@ impl Client {
         if !self.output.is_empty() || self.session.is_closing {
             return Ok(Progress::More);
         }
+
+        // These bytes run in the next turn, so the view that answers them is younger than they are.
         self.read()
     }
 

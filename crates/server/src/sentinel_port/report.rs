@@ -17,6 +17,7 @@ use super::commands::Outcome;
 
 const NO_SUCH: &str = "ERR No such master with that name";
 const NO_LEADER: &str = "ERR No such master with that name: this node hears no leader now";
+const NO_QUORUM: &str = "NOQUORUM This node hears no leader now";
 const UNKNOWN: &str = "ERR unknown subcommand of SENTINEL, or wrong number of arguments. This port only \
                        reports. For a hand-over, send FAILOVER to the primary";
 
@@ -43,12 +44,17 @@ impl View<'_> {
                 write_address(self.leader.as_ref().filter(|_| is_ours), reply);
             }
 
-            (b"master" | b"primary" | b"slaves" | b"replicas" | b"sentinels", [_]) if !is_ours => {
+            (
+                b"master" | b"primary" | b"slaves" | b"replicas" | b"sentinels" | b"ckquorum",
+                [_],
+            ) if !is_ours => {
                 return Err(NO_SUCH);
             }
             (b"master" | b"primary", [_]) => write(&self.primary().ok_or(NO_LEADER)?, reply),
             (b"slaves" | b"replicas", [_]) => write_all(&self.replicas(&self.nodes()), reply),
             (b"sentinels", [_]) => write_all(&sentinels(&self.nodes()), reply),
+            (b"ckquorum", [_]) if self.leader.is_none() => return Err(NO_QUORUM),
+            (b"ckquorum", [_]) => reply.status("OK The group has a leader, so it has a quorum"),
             _ => return Err(UNKNOWN),
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Real client libraries in ordinary use: redis-py, ioredis, node-redis, redis-rs; and what is built on them:
 //! BullMQ, Celery, RQ.
 
+use crate::replication::sentinel_port::Trio;
 use crate::sentinel::watch::{Kind, Watcher, watch};
 use ochre_conformance::libraries::{node_with, python_with};
 use ochre_testkit::{NO_PASSWORD, Program, Server};
@@ -54,6 +55,20 @@ fn redis_py_works_through_sentinels() {
 #[ignore = "needs Node.js: cargo xtask ci tools"]
 fn ioredis_works_through_sentinels() {
     with_sentinels(|ports| node_with("ioredis_sentinel.mjs", ports));
+}
+
+#[test]
+#[ignore = "needs Python: cargo xtask ci tools"]
+fn redis_py_works_through_sentinel_port() {
+    let trio = Trio::start(&NO_PASSWORD);
+    python_with("redis_py_sentinel.py", &trio.sentinel_ports);
+}
+
+#[test]
+#[ignore = "needs Node.js: cargo xtask ci tools"]
+fn ioredis_works_through_sentinel_port() {
+    let trio = Trio::start(&NO_PASSWORD);
+    node_with("ioredis_sentinel.mjs", &trio.sentinel_ports);
 }
 
 #[test]

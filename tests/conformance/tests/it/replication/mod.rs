@@ -17,6 +17,7 @@ pub(crate) mod replay;
 pub(crate) mod replica;
 mod restart;
 mod roles;
+pub(crate) mod sentinel_port;
 mod shutdown;
 mod stalls;
 mod tls_links;

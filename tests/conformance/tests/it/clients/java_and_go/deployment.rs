@@ -1,9 +1,11 @@
 //! The servers that the client programs use, and the events that they must survive.
 
+use ochre_testkit::raw::wait_for;
 use ochre_testkit::{NO_PASSWORD, Program, Server, free_port};
 
 use crate::clients::tls::setup::Setup;
 use crate::cluster::nodes::{Cluster, Node};
+use crate::replication::sentinel_port::Trio;
 use crate::sentinel::settled;
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 
@@ -24,6 +26,8 @@ enum Servers {
     Single(Server),
     /// The first server is the primary.
     Sentinel(Vec<Server>, Vec<Watcher>),
+    /// Nodes with `sentinel-port`, which the programs take for sentinels.
+    Trio(Trio),
     Cluster(Cluster),
 }
 
@@ -94,7 +98,38 @@ fn start_cluster(program: &Program, tls: Option<&Setup>) -> (Servers, Vec<u16>) 
     (Servers::Cluster(cluster), ports)
 }
 
+/// Waits for a leader among these nodes of `group-peers`, and returns its index.
+fn await_leader(servers: &[&Server]) -> usize {
+    wait_for("a leader", || {
+        servers.iter().position(|server| {
+            let mut client = server.client();
+            let mut field = |name| client.find_info("replication", name);
+            let leader = field("group_leader").filter(|it| !it.is_empty());
+            leader.is_some() && leader == field("group_self")
+        })
+    })
+}
+
 impl Deployment {
+    /// Starts three nodes of Ochre with `sentinel-port`.
+    pub(super) fn without_sentinels(is_secure: bool) -> Self {
+        let tls = is_secure.then(|| Setup::for_host("clients", "127.0.0.1"));
+        let trio = match &tls {
+            None => Trio::start(&NO_PASSWORD),
+            Some(setup) => {
+                let password = format!("sentinel-port-password {PASSWORD}");
+                let lines = tls_lines(setup).into_iter().chain([password]);
+                let options = Vec::from_iter(lines.map(|line| format!("--{line}")));
+                let words = Vec::from_iter(options.iter().flat_map(|option| option.splitn(2, ' ')));
+                Trio::launch("--tls-port", &words)
+            }
+        };
+
+        await_leader(&trio.servers.each_ref());
+        let ports = trio.sentinel_ports.to_vec();
+        Self { topology: Topology::Sentinel, servers: Servers::Trio(trio), ports, tls }
+    }
+
     pub(super) fn start(program: &Program, topology: Topology, is_secure: bool) -> Self {
         let tls = is_secure.then(|| Setup::for_host("clients", "127.0.0.1"));
         let (servers, ports) = match topology {
@@ -142,6 +177,11 @@ impl Deployment {
                 eventually("all name another primary", || {
                     watchers.iter().all(|watcher| watcher.primary_port() != old)
                 });
+            }
+            Servers::Trio(trio) => {
+                let old = await_leader(&trio.servers.each_ref());
+                trio.servers[old].kill();
+                await_leader(&[1, 2].map(|step| &trio.servers[(old + step) % 3]));
             }
             Servers::Cluster(cluster) => {
                 let ids = cluster.ids();

@@ -89,6 +89,26 @@ fn sentinels_with_a_password_and_tls() {
     check(Topology::Sentinel, true);
 }
 
+/// Redis has no `sentinel-port` to compare with, so each check must pass.
+fn check_sentinel_port(is_secure: bool) {
+    let outcomes = work(both_languages("work"), Deployment::without_sentinels(is_secure));
+    let failed = Vec::from_iter(outcomes.iter().filter(|(_, outcome)| *outcome != "ok"));
+    println!("{} checks", outcomes.len());
+    assert!(outcomes.len() > 50 && failed.iter().all(|it| it.0.ends_with("GCRA")), "{failed:?}");
+}
+
+#[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
+fn sentinel_port_with_default_options() {
+    check_sentinel_port(false);
+}
+
+#[test]
+#[ignore = "needs Java and Go: cargo xtask ci java-go"]
+fn sentinel_port_with_a_password_and_tls() {
+    check_sentinel_port(true);
+}
+
 #[test]
 #[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn a_cluster_with_default_options() {
