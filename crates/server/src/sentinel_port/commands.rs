@@ -224,10 +224,10 @@ impl Session {
             (b"getname", []) if self.name.is_empty() => reply.null(),
             (b"getname", []) => reply.bulk(&self.name),
             (b"setname", [name]) => self.rename(name).map(|()| reply.ok())?,
-            // Libraries send these when they connect. Here they have nothing to change.
-            (b"setinfo", [_, _]) | (b"no-evict" | b"no-touch", [_]) | (b"capa", [_, ..]) => {
-                reply.ok()
-            }
+            // Libraries send these when they connect. There are no keys here, so they change nothing.
+            (b"setinfo", [_, _])
+            | (b"no-evict" | b"no-touch", [_])
+            | (b"capa" | b"tracking", [_, ..]) => reply.ok(),
             _ => return Err("ERR unknown subcommand of CLIENT, or wrong number of arguments"),
         }
         Ok(())

@@ -220,16 +220,16 @@ fn a_hand_over_closes_the_ordinary_clients_after_their_replies() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci slow"]
 fn a_leader_that_was_replaced_while_it_hung_closes_its_clients() {
+    simulate!();
     let trio = Trio::start(&[]);
     let [old, other, _] = trio.roles();
     let mut idle = trio.servers[old].client();
     idle.line("PING");
 
-    trio.servers[old].signal("STOP");
+    trio.servers[old].signal("-STOP");
     eventually("another leads", || trio.named_by(other).is_some_and(|new| new != old));
-    trio.servers[old].signal("CONT");
+    trio.servers[old].signal("-CONT");
     assert_ne!(trio.named_by(old), Some(old));
     assert_eq!(idle.until_closed(), b"");
 }
