@@ -119,12 +119,11 @@ pub fn change_role(engine: &'static Engine) {
                     .host
                     .log(&format!("{host}:{port} leads the group. Following it from now on."));
             }
-            let is_demoted = !engine.primary_link.is_on() || engine.failover.is_on();
-            failover::update_replicaof(engine, None);
-            engine.primary_link.follow(leader.unwrap_or_else(Primary::unknown));
-            if is_demoted {
+            if !engine.primary_link.is_on() || engine.failover.is_on() {
                 sentinel_port::dismiss_clients(engine);
             }
+            failover::update_replicaof(engine, leader.as_ref());
+            engine.primary_link.follow(leader.unwrap_or_else(Primary::unknown));
             failover::give_up(engine, &role);
         }
         RoleChange::HandOver(successor) => {
