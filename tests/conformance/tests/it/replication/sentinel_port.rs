@@ -171,6 +171,20 @@ fn subscribers_learn_of_the_successor_of_a_killed_leader_and_nobody_is_named_wit
     assert!(client.shown("SENTINEL CKQUORUM m").contains("NOQUORUM"));
 }
 
+#[test]
+fn a_subscriber_that_comes_before_the_election_learns_of_the_first_leader() {
+    simulate!();
+    let trio = Trio::launch("--port", &[]);
+    trio.servers[0].client().line("PING");
+    let mut subscriber = trio.ask(0);
+    subscriber.line("SUBSCRIBE +switch-master");
+    assert_eq!(trio.named_by(0), None);
+
+    let message = strings_of(&subscriber.reply());
+    let [leader, ..] = trio.roles();
+    assert_eq!(message[2], trio.switch(leader, leader));
+}
+
 /// Sends INCR after INCR, with many on their way, until the connection ends. `event` comes in the middle.
 /// Returns the last reply.
 fn count_until_closed(mut client: Client, event: impl FnOnce()) -> i64 {
