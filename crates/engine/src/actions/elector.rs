@@ -91,8 +91,10 @@ pub fn digests(engine: &Engine) -> Digests {
 
 /// The directives that should be equal on all nodes. Defaults are left out, because a newer version has more.
 fn shared_directives(config: &Config) -> Vec<u8> {
-    let is_own =
-        |id: Id| id.directive().name.split(['-', '_']).any(|word| OWN_WORDS.contains(&word));
+    let is_own = |id: Id| {
+        let name = id.directive().name;
+        !name.ends_with("-password") && name.split(['-', '_']).any(|word| OWN_WORDS.contains(&word))
+    };
     let shared = Id::all().filter(|id| !config.is_default(*id) && !is_own(*id));
 
     let lines =

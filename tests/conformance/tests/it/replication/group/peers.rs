@@ -135,10 +135,10 @@ fn refusal(dir: &TempDir, options: &[&str]) -> String {
 #[test]
 fn writes_resume_soon_after_the_leader_dies_and_at_once_after_it_stops() {
     simulate!();
-    for (signal, limit_ms) in [("KILL", 2000), ("TERM", 200)] {
+    for (signal, limit_ms) in [("-KILL", 2000), ("-TERM", 200)] {
         let mut peers = group(&[]);
         let began = Instant::now();
-        if signal == "KILL" {
+        if signal == "-KILL" {
             peers[0].kill()
         } else {
             peers[0].server().signal(signal)
