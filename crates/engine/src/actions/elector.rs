@@ -124,7 +124,7 @@ pub fn change_role(engine: &'static Engine) {
             if !engine.primary_link.is_on() || engine.failover.is_on() {
                 sentinel_port::dismiss_clients(engine);
             }
-            failover::update_replicaof(engine, leader.as_ref());
+            failover::update_replicaof(engine, None);
             engine.primary_link.follow(leader.unwrap_or_else(Primary::unknown));
             failover::give_up(engine, &role);
         }
