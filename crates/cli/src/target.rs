@@ -242,6 +242,9 @@ impl Target {
         let mut setup = |name: &str, command: &[&[u8]]| -> Result<()> {
             let reply = connection.call(command)?;
             let Some(error) = reply.error() else { return Ok(()) };
+            // A `primary-port` without a primary says so before it has read any command.
+            ensure!(!error.starts_with(b"MASTERDOWN") || *FLAVOR != Flavor::Ochre, text(error));
+
             let line = format!("{name} failed: {}", text(error));
             // Sentinels often have no password although their servers have one.
             let needs_no_login = error.starts_with(b"ERR AUTH <password> called without any");

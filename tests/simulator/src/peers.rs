@@ -3,12 +3,18 @@
 //! The seeds of a primary with replicas found a group, in half of the runs under faults. The seeds with
 //! sentinels move over to the list while the faults strike. Half of all seeds run on Kubernetes.
 
+use anyhow::{Result, ensure};
+
+use crate::client::Client;
 use crate::dice::Dice;
 use crate::faults::Fault;
-use crate::kubernetes;
 use crate::operator::Order;
 use crate::plan::{Persistence, Plan, Topology};
-use crate::world::{NodeId, PORT};
+use crate::world::{NodeId, PORT, address};
+use crate::{kubernetes, seconds};
+
+/// The `sentinel-port` of every server that has one.
+const SENTINEL_PORT: u16 = 26379;
 
 /// The part of a plan that only `--group-peers` has.
 #[derive(Debug, Clone, Copy)]
@@ -19,6 +25,8 @@ pub(crate) struct Peers {
     pub(crate) founds_under_faults: bool,
     /// The last server is in no other node's list at first.
     pub(crate) has_spare: bool,
+    /// The servers answer the clients of Sentinel, and so close their own clients when they are demoted.
+    pub(crate) has_sentinel_port: bool,
 }
 
 /// Gives the servers of a plan with `min-sync-replicas` a list.
@@ -34,6 +42,7 @@ pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
         restarts: dice.one_in(3),
         founds_under_faults: founds && !has_generator && dice.one_in(2),
         has_spare: has_extra && !dice.one_in(4),
+        has_sentinel_port: founds && plan.system.seed % 7 < 2,
     };
     plan.peers = Some(peers);
     plan.has_primary_port = true;
@@ -45,6 +54,9 @@ pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
     }
     if dice.one_in(3) {
         plan.faults.push(Fault::HangingDisk);
+    }
+    if peers.has_sentinel_port {
+        plan.directives.push(format!("sentinel-port {SENTINEL_PORT}"));
     }
 
     // Without sentinels, only elections and FAILOVER change the roles.
@@ -71,4 +83,19 @@ pub(crate) fn list(plan: &Plan, joiner: Option<NodeId>, unlisted: Option<NodeId>
     let left_out = if joiner == unlisted { unlisted.map(neighbour) } else { unlisted };
     let listed = plan.server_nodes().filter(|other| Some(*other) != left_out);
     Vec::from_iter(listed.map(|other| format!("{}:{PORT}", plan.contact(other)))).join(" ")
+}
+
+/// Fails unless the `sentinel-port` of each node names the primary.
+pub(crate) fn check_sentinel_ports(plan: &Plan, primary: NodeId) -> Result<()> {
+    if !plan.peers.is_some_and(|it| it.has_sentinel_port) {
+        return Ok(());
+    }
+
+    for node in plan.server_nodes() {
+        let mut client =
+            Client::connect_to((address(node).ip(), SENTINEL_PORT).into(), seconds(3))?;
+        let named = client.call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+        ensure!(named == format!("{} {PORT}", plan.contact(primary)), "node {node} names {named}");
+    }
+    Ok(())
 }

@@ -48,6 +48,11 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<()> {
         }
     }
     say!("The nodes now elect their leader by themselves.");
+    if nodes.iter_mut().all(|node| node.setting("primary-port").is_ok_and(|port| port == "0")) {
+        say!(
+            "They have no primary-port yet. Set it with --group call CONFIG SET, and then CONFIG REWRITE."
+        );
+    }
     if options.keeps_sentinels {
         say!("Replace the sentinels now, because they may name the wrong node after an election.");
     }

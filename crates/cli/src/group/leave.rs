@@ -25,6 +25,11 @@ pub(super) fn run(options: &Options) -> Result<()> {
     for node in nodes.iter_mut().chain([&mut leader]) {
         node.keep_login()?;
         node.rewrite()?;
+
+        // Without the list, the node would no longer know its name.
+        if node.setting("replica-announce-ip")?.is_empty() {
+            node.set("replica-announce-ip", &node.target.host.clone())?;
+        }
     }
 
     let left = nodes.iter_mut().try_for_each(|node| release(node, &leader));

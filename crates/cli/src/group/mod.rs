@@ -49,7 +49,7 @@ fn info(options: &Options) -> Result<()> {
 
     say!("{}  follows", State::heading());
     for name in names {
-        match Node::connect(options, &name).and_then(|mut node| node.state()) {
+        match Node::connect(options, &name).and_then(|mut node| settled_state(&mut node)) {
             Ok(state) => {
                 let leader = state.text("group_leader");
                 let is_follower = !leader.is_empty() && !state.leads();
@@ -68,6 +68,18 @@ fn info(options: &Options) -> Result<()> {
     }
     say!("\n{}", problems.join("\n"));
     Err(Reported.into())
+}
+
+/// A node's state. A difference between the nodes counts only if it outlasts their next probes, because a
+/// change that has just reached all of them still shows.
+fn settled_state(node: &mut Node) -> Result<State> {
+    let state = node.state()?;
+    if ["group_other_users", "group_other_directives"].iter().all(|it| state.text(it).is_empty()) {
+        return Ok(state);
+    }
+
+    std::thread::sleep(std::time::Duration::from_millis(700));
+    node.state()
 }
 
 fn problems_of(state: &State) -> Vec<String> {

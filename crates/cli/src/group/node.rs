@@ -115,7 +115,12 @@ impl Node {
         target.db = 0;
         target.timeout.get_or_insert(CONNECT);
         target.read_timeout = Some(PROMPTLY);
-        Ok(Self { name, connection: target.connect()?, target })
+        let mut connection = target.connect().with_context(|| format!("Cannot use {name}"))?;
+
+        let reply = connection.call(&["PING"])?;
+        let is_locked = reply.error().is_some_and(|error| error.starts_with(b"NOAUTH"));
+        ensure!(!is_locked, "{name} needs a password. Put it into OCHRECLI_AUTH.");
+        Ok(Self { name, connection, target })
     }
 
     pub(super) fn state(&mut self) -> Result<State> {

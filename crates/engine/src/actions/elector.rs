@@ -76,10 +76,13 @@ pub fn digests(engine: &Engine) -> Digests {
     let versions = Some((runtime_version, engine.acl.version()));
     let known = *engine.group.digests.lock();
 
-    // CONFIG SET may be waiting for the disk, and the next tick will do.
-    let Some(config) = engine.config.try_lock().filter(|_| known.versions != versions) else {
+    if known.versions == versions {
         return known.digests;
-    };
+    }
+
+    // CONFIG SET may be waiting for the disk, and the old digests will do until the next tick.
+    let first = || known.versions.is_none().then(|| engine.config.lock());
+    let Some(config) = engine.config.try_lock().or_else(first) else { return known.digests };
     let directives = shared_directives(&config);
     drop(config);
 

@@ -10,7 +10,6 @@
 //! Failure: a founding that is interrupted before its first entry is tried again. After that entry, the
 //! members elect as usual, and the next leader completes it. `model/sync.pml` checks this with `-DFOUND`.
 
-use ochre_base::plant;
 use ochre_base::trace::{self, Trace};
 
 use super::candidate::Candidate;
@@ -53,6 +52,8 @@ type Obstacle = String;
 /// The present profiles of all listed nodes, with their names.
 type Census = Vec<(Address, Profile)>;
 
+const END_COPY: &str =
+    "Once the writes there have stopped and it has them all, send it REPLICAOF NO ONE.";
 const FOUND: &str = "Run ochre-cli --group found NODE, which shows what each node would lose.";
 
 impl Machine {
@@ -78,7 +79,10 @@ impl Machine {
         // The operator may have named a listed node by another address.
         let is_probed = |id| self.fresh_answers().any(|(_, it)| it.profile.status.id == id);
 
-        !self.is_resident()
+        // A node that has copied the group's data from an old leader should find the new one.
+        let has_group_data = self.is_resident() || self.fellows().any(|it| it.is_resident);
+
+        !has_group_data
             && self.elector.joins.is_none()
             && primary.is_some_and(|it| !self.roster.entries.contains_key(it))
             && !self.voter.supported.is_some_and(is_probed)
@@ -92,7 +96,6 @@ impl Machine {
         if own.status.group == Some(theirs.group) || self.elector.joins == Some(theirs.group) {
             return true;
         }
-        plant!(JoinAnyGroup, return true);
 
         // The old group may have served again since this node's vote (rule F4 of the model).
         let own_term = self.position().term.max(self.me.acknowledged.term);
@@ -145,9 +148,7 @@ impl Machine {
                 return Err(format!("{name} has not found itself in the list. Its log says why."));
             }
             if profile.has_other_primary {
-                return Err(format!(
-                    "{name} is a replica of another server. Send it REPLICAOF NO ONE."
-                ));
+                return Err(format!("{name} copies another server. {END_COPY}"));
             }
             if let Some((other, _)) =
                 census.iter().find(|(_, it)| it.status.id == profile.status.id)
@@ -197,8 +198,7 @@ impl Machine {
             return Err("The group elects a leader.".to_owned());
         }
 
-        let lost =
-            "A majority of the members have restarted without their IDs, so writes may be lost.";
+        let lost = "A majority of the members have lost their places, as after a loss of files, so writes may be lost.";
         if !nodes().all(|it| it.restarts) || nodes().any(|it| it.stance == Stance::Serving) {
             return Err(format!("{lost} {FOUND}"));
         }
@@ -341,7 +341,6 @@ impl Machine {
 
     /// The first listed node that has not stored the founding of this node's group, if any.
     fn missing_from_founding(&self, founding: &Founding) -> Option<Address> {
-        plant!(ServeEarly, return None);
         let has_stored = |it: &Profile| {
             it.status.group == self.membership.as_ref().map(|membership| membership.group)
                 && it.status.acknowledged.term >= founding.term
@@ -392,10 +391,7 @@ impl Machine {
             return self.naming_problem();
         }
         if self.has_other_primary() {
-            return Some(
-                "This node is a replica of a server outside group-peers. Send it REPLICAOF NO ONE."
-                    .to_owned(),
-            );
+            return Some(format!("This node copies a server outside group-peers. {END_COPY}"));
         }
 
         if matches!(self.role, Role::Leader(_)) {
@@ -448,7 +444,8 @@ impl Machine {
             format!("{}: {}.", node.name, node.failure.as_deref().unwrap_or("No answer"))
         }));
         match census.and_then(|census| self.plain_founding(&census)) {
-            Ok(_) => "The nodes found a group.".to_owned(),
+            Ok(_) => "A node is about to found the group. If that lasts, the other logs say why."
+                .to_owned(),
             Err(_) if !silent.is_empty() => {
                 format!("No leader has a majority. {}", silent.join(" "))
             }

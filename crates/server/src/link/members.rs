@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -94,8 +95,19 @@ fn own_address(engine: &Engine, services: Services, local_ip: &str) -> Address {
 
     let settings = &engine.settings();
     let announced = &settings.replica.announce_ip;
-    let host = if announced.is_empty() || is_malformed(announced) { local_ip } else { announced };
+    let is_announced = !announced.is_empty() && !is_malformed(announced);
+    let host = if is_announced { announced } else { reachable_ip(&settings.bind, local_ip) };
     Address { host: host.to_owned(), port: services.announced_port(settings) }
+}
+
+/// `local_ip` if this server listens there, and otherwise its first `bind` address. An outgoing connection
+/// may have any address of the host.
+fn reachable_ip<'a>(bind: &'a [String], local_ip: &'a str) -> &'a str {
+    let words = || bind.iter().map(|word| word.trim_start_matches('-'));
+    let is_elsewhere = |word: &str| {
+        word != local_ip && word.parse::<IpAddr>().is_ok_and(|ip| !ip.is_unspecified())
+    };
+    if words().all(is_elsewhere) { words().next().unwrap_or(local_ip) } else { local_ip }
 }
 
 /// No node could read a membership with a host such as "10.0.0.1 10.0.0.2".
@@ -365,5 +377,16 @@ impl PeerLink {
         }
         self.client = Some(client);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_node_announces_an_address_on_which_it_listens() {
+    for (bind, announced) in
+        [("* -::*", "10.0.0.1"), ("::1 10.0.0.1", "10.0.0.1"), ("10.0.0.2 -::1", "10.0.0.2")]
+    {
+        let bind = Vec::from_iter(bind.split(' ').map(str::to_owned));
+        assert_eq!(reachable_ip(&bind, "10.0.0.1"), announced);
     }
 }

@@ -215,7 +215,8 @@ impl Prober {
 
 /// Describes a failed probe, with the likely remedy.
 fn explain(error: &NodeError) -> String {
-    const PASSWORD: &str = "Give all nodes the same requirepass, or set masteruser and masterauth";
+    const PASSWORD: &str =
+        "Give all nodes the same requirepass. If masterauth is set, it is sent instead";
     let text = match error {
         NodeError::Dial(cause) => format!("Cannot connect: {cause}"),
         NodeError::Login(cause) if matches!(**cause, NodeError::Refused(_)) => {
@@ -230,7 +231,10 @@ fn explain(error: &NodeError) -> String {
         NodeError::Refused(reply) if reply.0.contains("Unrecognized REPLCONF") => {
             "It is not Ochre, or a version without group-peers".to_owned()
         }
-        NodeError::Refused(reply) => reply.0.to_string(),
+        // The text is shown without its code.
+        NodeError::Refused(reply) => {
+            reply.0.split_once(' ').map_or(&*reply.0, |it| it.1).to_owned()
+        }
         NodeError::Login(cause) => return explain(cause),
         NodeError::Silent => "No answer".to_owned(),
         NodeError::Closed | NodeError::Lost(_) => "The connection was closed".to_owned(),

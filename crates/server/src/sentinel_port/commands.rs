@@ -112,10 +112,10 @@ impl Session {
             (b"hello", _) => self.hello(view, args, reply)?,
             (b"auth", [_]) if view.settings.sentinel_port_password.is_empty() => Err(NO_PASSWORD)?,
             (b"auth", [password]) => {
-                self.log_in(view, b"default", password).map(|()| reply.ok())?
+                self.log_in(view, b"default", password).map(|()| reply.ok())?;
             }
             (b"auth", [user, password]) => {
-                self.log_in(view, user, password).map(|()| reply.ok())?
+                self.log_in(view, user, password).map(|()| reply.ok())?;
             }
             _ if !self.is_logged_in => Err(NO_AUTH)?,
 

@@ -43,7 +43,7 @@ pub(crate) fn check_topology(run: &Run) -> Result<()> {
     let primaries = Vec::from_iter(run.plan.server_nodes().filter(|it| followed[*it].is_none()));
     let [primary] = primaries[..] else { bail!("the nodes {primaries:?} are primaries") };
     if run.lists.lock().has_begun() {
-        return Ok(());
+        return crate::peers::check_sentinel_ports(&run.plan, primary);
     }
 
     for sentinel in run.plan.sentinels.clone() {

@@ -44,7 +44,7 @@ fn answer_probe(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let probe = str::from_utf8(text).ok().and_then(Probe::parse).ok_or(SYNTAX)?;
     let settings = &cx.runtime().settings;
     if !engine.group.is_on() {
-        return Err(ReplyError::fixed("ERR It has no group-peers"));
+        return Err(ReplyError::fixed("ERR This server has no group-peers"));
     }
     // The election timer does not run here, but a node that moves over needs the answer.
     if settings.group_peers.is_empty() {
@@ -62,7 +62,8 @@ fn answer_probe(cx: &mut Context<'_>, text: &[u8]) -> Result {
     }
 
     let profile = group::with(engine, |machine| machine.profile(Some(probe.digests)));
-    let profile = profile.ok_or(ReplyError::fixed("LOADING It is starting or stopping"))?;
+    let profile =
+        profile.ok_or(ReplyError::fixed("LOADING This server is starting or stopping"))?;
     cx.session.info.set_flag(FLAG_GROUP_LINK, true);
     cx.reply().bulk(profile.to_string());
     Ok(())

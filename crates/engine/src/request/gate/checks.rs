@@ -406,6 +406,15 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     refuse_if(
         is_stale(cx) && !is_copy && any_lacks(cx, request, Flags::STALE) && !is_rescue(cx, request),
         error,
+    )?;
+
+    // A client of `sentinel-port` may come back to a deposed primary, whose last writes were never confirmed.
+    let may_be_deposed = cx.runtime().settings.sentinel_port != 0
+        && !cx.engine.primary_link.is_linked()
+        && !cx.engine.failover.is_on();
+    refuse_if(
+        may_be_deposed && any_has(cx, request, Flags::READONLY),
+        "MASTERDOWN This node has sentinel-port and no link to a primary, so it serves no reads.",
     )
 }
 

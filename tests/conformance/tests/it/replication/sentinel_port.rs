@@ -249,6 +249,23 @@ fn a_leader_that_was_replaced_while_it_hung_closes_its_clients() {
 }
 
 #[test]
+fn a_deposed_primary_shows_no_write_that_was_never_confirmed() {
+    simulate!();
+    let mut trio = Trio::start(&[]);
+    let [old, others @ ..] = trio.roles();
+    let mut writer = trio.servers[old].client();
+    writer.ok("SET k confirmed");
+
+    others.iter().for_each(|other| trio.servers[*other].kill());
+    writer.send(&["SET", "k", "unconfirmed"]);
+    assert_eq!(writer.until_closed(), b"");
+    eventually("it steps back", || {
+        trio.servers[old].client().info("replication", "role") == "slave"
+    });
+    assert!(trio.servers[old].client().shown("GET k").contains("MASTERDOWN"));
+}
+
+#[test]
 fn no_client_can_forge_a_switch_or_reach_the_data() {
     simulate!();
     let trio = Trio::start(&[]);

@@ -139,9 +139,9 @@ fn writes_resume_soon_after_the_leader_dies_and_at_once_after_it_stops() {
         let mut peers = group(&[]);
         let began = Instant::now();
         if signal == "-KILL" {
-            peers[0].kill()
+            peers[0].kill();
         } else {
-            peers[0].server().signal(signal)
+            peers[0].server().signal(signal);
         }
         let leader = 1 + await_leader(&peers[1..]);
         assert_eq!(peers[leader].shown("APPEND precious w"), "(int) 2");
@@ -194,6 +194,25 @@ fn the_transaction_of_a_leftover_sentinel_aborts() {
     assert!(sentinel.shown("EXEC").contains("EXECABORT"));
     assert_eq!(bystander.shown("PING"), "PONG");
     assert!(peers[0].shown("CONFIG SET min-sync-replicas 0").contains("--group leave"));
+}
+
+#[test]
+fn a_new_group_serves_only_after_all_listed_nodes_have_stored_it() {
+    simulate!();
+    let mut peers: [Peer; 3] = peers();
+    let list = list_of(&peers);
+    let users = ["--user", "voter", "on", ">pw", "+ping", "+replconf", "--requirepass", ""];
+    let login = ["--masteruser", "voter", "--masterauth", "pw", "--replica-priority", "0"];
+    peers[..2].iter_mut().for_each(|peer| peer.start(&list, &users));
+    peers[2].start(&list, &[&users[..], &login].concat());
+
+    // The third node votes, but may not copy the data.
+    let waits = |peer: &Peer| peer.field("group_problem").contains("serves once");
+    eventually("the founder waits", || peers.iter().any(waits));
+    assert_no_leader(&peers);
+
+    peers[..2].iter().for_each(|peer| assert_eq!(peer.shown("ACL SETUSER voter +psync"), "OK"));
+    await_group(&peers);
 }
 
 #[test]
