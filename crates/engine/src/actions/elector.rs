@@ -42,6 +42,7 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
         let offset = replica.has_applied(0).then(|| replica.acknowledged.load(Relaxed));
         Some((replica.group_link.as_ref()?.handshake.status.id, offset))
     };
+    let has_ignored_snapshot = engine.saves.state().has_ignored_snapshot;
     let loaded_bytes = engine.loading.progress().map_or(0, |progress| progress.loaded_bytes);
     let disk_error =
         engine.saves.aof_error().map(|why| format!("its AOF cannot be written: {why}"));
@@ -50,6 +51,7 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
         primary,
         lineage: history::lineage(engine),
         is_empty: is_empty(engine),
+        has_ignored_snapshot,
         ailment: stuck.or(disk_error),
         is_leaving: engine.shutdown.is_on() || engine.is_stopping(),
         copied_bytes: engine.replicas.bytes_in.load(Relaxed).wrapping_add(loaded_bytes),

@@ -46,6 +46,8 @@ pub struct Vitals {
     pub lineage: Lineage,
     /// The server has neither keys nor functions. It matters only outside a group.
     pub is_empty: bool,
+    /// The server has loaded an AOF in place of a snapshot that has other data.
+    pub has_ignored_snapshot: bool,
     /// The reason why the server cannot work, if any.
     pub ailment: Option<String>,
     /// The server is shutting down.
@@ -110,7 +112,7 @@ impl Machine {
             return;
         }
 
-        if self.is_member() || self.voter.heard_leader(self.facts.now).is_some() {
+        if self.is_member() || self.heard_leader().is_some() {
             let own_group = self.membership.as_ref().map(|membership| membership.group);
             self.elector.home = self.elector.joins.or(own_group).or(self.elector.home);
         }
@@ -290,6 +292,7 @@ impl Machine {
             is_resident: self.is_resident(),
             has_other_primary: self.has_other_primary(),
             is_empty: vitals.is_empty,
+            has_unloaded_data: vitals.is_empty && vitals.has_ignored_snapshot,
             lineage: vitals.lineage.clone(),
             has_same_users: theirs.users == vitals.digests.users,
             has_same_directives: theirs.directives == vitals.digests.directives,

@@ -183,6 +183,13 @@ impl Machine {
         let newest = nodes().filter(|it| it.is_resident).max_by_key(|it| advance(it));
 
         let Some(newest) = newest else {
+            if let Some((name, _)) = census.iter().find(|(_, it)| it.has_unloaded_data) {
+                return Err(format!(
+                    "{name} has a snapshot that it has not loaded. Its log says how to load it. If the \
+                     file may go, stop the node and remove the file."
+                ));
+            }
+
             let has_all = |one: &&Profile| nodes().all(|other| covers(one, other));
             // Equal copies count as one. The list's order parts them, because all nodes agree on it.
             let founder = nodes().filter(has_all).min_by_key(|it| (it.is_empty, it.priority == 0));
@@ -473,6 +480,7 @@ fn advance(node: &Profile) -> (super::Position, bool, NodeId) {
 /// Whether `one` provably has all writes of `other`.
 fn covers(one: &Profile, other: &Profile) -> bool {
     match other.lineage.compare(&one.lineage) {
+        _ if other.has_unloaded_data => false,
         Relation::Behind => true,
         // The other node has deleted the keys that this one still has.
         Relation::Ahead => other.is_empty && one.is_empty,

@@ -255,7 +255,7 @@ impl Machine {
 
         let now = self.facts.now;
         let members = self.membership.iter().flat_map(|membership| &membership.members);
-        let others = members.filter(|member| member.id != self.me.id);
+        let others = members.filter(|it| it.id != self.me.id && self.may_address(&it.address));
         let mut needed = Vec::from_iter(others.map(|member| member.address.clone()));
         needed.extend(self.catch_up_source().cloned());
         if matches!(self.role, Role::Candidate(_)) {

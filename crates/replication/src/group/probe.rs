@@ -108,6 +108,8 @@ pub struct Profile {
     pub has_other_primary: bool,
     /// The node has neither keys nor functions.
     pub is_empty: bool,
+    /// The node is empty only because an empty AOF has taken precedence over its snapshot.
+    pub has_unloaded_data: bool,
     /// The histories of the node's data.
     pub lineage: Lineage,
     /// The node's users equal those of the node that has asked.
@@ -143,6 +145,7 @@ impl Profile {
             is_resident: words.get("resident")?,
             has_other_primary: words.get("other-primary")?,
             is_empty: words.get("empty")?,
+            has_unloaded_data: words.get("unloaded")?,
             lineage: Lineage::parse(words.text("lineage")?)?,
             has_same_users: words.get("same-users")?,
             has_same_directives: words.get("same-directives")?,
@@ -160,7 +163,7 @@ impl fmt::Display for Profile {
 
         let Self { has_other_primary, is_empty, lineage, sentinel_port, .. } = self;
         write!(f, " other-primary={has_other_primary} empty={is_empty} lineage={lineage}")?;
-        write!(f, " same-users={}", self.has_same_users)?;
+        write!(f, " unloaded={} same-users={}", self.has_unloaded_data, self.has_same_users)?;
         write!(f, " same-directives={} sentinel-port={sentinel_port}", self.has_same_directives)?;
 
         self.name.iter().try_for_each(|name| write!(f, " name={name}"))?;
@@ -190,7 +193,7 @@ fn a_profile_is_read_back_also_with_further_words() {
     let text = format!(
         "status=66799bde70774b9d,1,3,5765627a27bdd512,2:2654,77,2:2000,false,16,true stance=free \
          priority=100 fit=true restarts=false resident=true other-primary=false empty=false \
-         lineage=5,0,0,{:040x}:9 same-users=true same-directives=false sentinel-port=26379 \
+         lineage=5,0,0,{:040x}:9 unloaded=false same-users=true same-directives=false sentinel-port=26379 \
          name=a:1 leader=b:2 list=a:1,b:2, {MARK} 5765627a27bdd512 2 66799bde70774b9d@a:1 \
          founded=2,true,1800000000,0000000000000007",
         1

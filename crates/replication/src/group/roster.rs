@@ -5,7 +5,8 @@
 //! depends on them, because votes and acknowledgements count by ID.
 //!
 //! Failure: stale DNS can lead a probe to another node. So an answer counts only if the node does not
-//! know itself by another name.
+//! know itself by another name. And copies of a group's files, as for a test system, have its name and its
+//! members. So a node whose list shares no entry with this one's is a stranger, and gets no request.
 
 use std::collections::BTreeMap;
 
@@ -149,7 +150,7 @@ impl Machine {
         match self.own_entries()[..] {
             _ if known.is_some_and(|it| list.contains(it) && !is_taken(it)) => known.cloned(),
             [only] => Some(only.clone()),
-            _ => known.filter(|_| self.name().is_none()).cloned(),
+            _ => None,
         }
     }
 
@@ -173,23 +174,34 @@ impl Machine {
         profile: Profile,
     ) -> bool {
         let is_me = profile.status.incarnation == self.incarnation;
+        let objection = self.objection(address, &profile).filter(|_| !is_me);
         let Some(entry) = self.roster.entries.get_mut(address) else { return false };
-        entry.is_me = is_me;
-        entry.failure = None;
 
-        match &profile.name {
-            _ if is_me => entry.answer = None,
-            Some(name) if name != address => {
-                entry.failure = Some(format!("The node at this address calls itself {name}"));
-                entry.answer = None;
-            }
-            _ => entry.answer = Some(Answer { profile, asked_at }),
-        }
+        entry.is_me = is_me;
+        entry.answer = (!is_me && objection.is_none()).then_some(Answer { profile, asked_at });
+        entry.failure = objection;
 
         let has_answer = entry.answer.is_some();
         self.update_roster();
         self.announce_role_change();
         has_answer || (is_me && self.own_entries() == [address])
+    }
+
+    /// The reason why an answer from `address` does not count, if there is one.
+    pub fn objection(&self, address: &Address, profile: &Profile) -> Option<String> {
+        if let Some(name) = profile.name.as_ref().filter(|name| *name != address) {
+            return Some(format!("The node at this address calls itself {name}"));
+        }
+
+        let shares_entry = profile.list.iter().any(|it| self.roster.config.list.contains(it));
+        (!profile.list.is_empty() && !shares_entry)
+            .then(|| "Its group-peers has no entry of this node's list".to_owned())
+    }
+
+    /// Whether this node may ask the one at a member's address for its vote or its support.
+    pub(super) fn may_address(&self, address: &Address) -> bool {
+        let list = &self.roster.config.list;
+        list.is_empty() || list.contains(address) || self.fresh_answer(address).is_some()
     }
 
     /// Records why a probe has got no answer.

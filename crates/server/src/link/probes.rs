@@ -180,7 +180,7 @@ impl Prober {
         let address = client.client.stream().socket().peer_addr().map_err(NodeError::Socket)?;
 
         // The address comes first, because the answer may make this node connect to its sender.
-        if profile.name.as_ref().is_none_or(|name| *name == self.name) {
+        if group::with(engine, |machine| machine.objection(&self.name, &profile)).is_none() {
             engine.group.addresses.prove(&self.name, address);
         }
         let is_right = group::with(engine, |it| it.handle_profile(&self.name, asked_at, profile));

@@ -3,6 +3,7 @@
 //! `cargo xtask simulate --group-peers` tries random faults. These tests show what an operator does and sees.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use ochre_testkit::time::{Instant, sleep};
@@ -123,6 +124,18 @@ fn assert_no_leader(peers: &[Peer]) {
     assert_eq!(find_leader(peers), None);
 }
 
+fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
 /// The output of a server that refuses to start.
 fn refusal(dir: &TempDir, options: &[&str]) -> String {
     let mut server = std::process::Command::new(Program::Ochre.find().unwrap());
@@ -238,19 +251,24 @@ fn a_backup_on_one_node_founds_a_new_group() {
 #[test]
 fn a_node_that_copies_another_server_founds_the_group_once_it_is_told_to_stop() {
     simulate!();
-    let [mut source] = peers();
-    source.start_alone(&[]);
-    let mut peers: [Peer; 3] = peers();
-    let list = list_of(&peers);
-    peers[1].start(&list, &["--replicaof", "127.0.0.1", &source.port.to_string()]);
-    peers[0].start(&list, &[]);
-    peers[2].start(&list, &[]);
-    peers[0].await_problem("REPLICAOF NO ONE");
+    let [mut single] = peers();
+    single.start_alone(&[]);
+    let other_group = group(&[]);
 
-    assert_eq!(source.shown("SET precious v"), "OK");
-    eventually("the node has the write", || peers[1].shown("GET precious") == "\"v\"");
-    assert_eq!(peers[1].shown("REPLICAOF NO ONE"), "OK");
-    assert_eq!(peers[await_group(&peers)].shown("GET precious"), "\"v\"");
+    for source in [&single, &other_group[0]] {
+        let mut peers: [Peer; 3] = peers();
+        let list = list_of(&peers);
+        peers[1].start(&list, &["--replicaof", "127.0.0.1", &source.port.to_string()]);
+        peers[0].start(&list, &[]);
+        peers[2].start(&list, &[]);
+        peers[0].await_problem("REPLICAOF NO ONE");
+
+        assert_eq!(source.shown("SET moved v"), "OK");
+        eventually("the node has the write", || peers[1].shown("GET moved") == "\"v\"");
+        assert_eq!(peers[1].shown("REPLICAOF NO ONE"), "OK");
+        assert_eq!(peers[await_group(&peers)].shown("APPEND moved w"), "(int) 2");
+        assert_eq!(source.shown("GET moved"), "\"v\"");
+    }
 }
 
 #[test]
@@ -290,6 +308,42 @@ fn a_node_with_other_data_or_of_another_group_does_not_join() {
     peers[2].await_problem("belongs to another group");
     assert_eq!(peers[2].shown("EXISTS foreign"), "(int) 1");
     assert_eq!(find_leader(&peers), Some(0));
+}
+
+#[test]
+fn copies_of_a_groups_files_with_another_list_leave_that_group_alone() {
+    simulate!();
+    let mut live = group(&[]);
+    let mut copies: [Peer; 3] = peers();
+    live.iter_mut().for_each(Peer::kill);
+    for (peer, copy) in live.iter().zip(&copies) {
+        copy_directory(peer.dir.path(), copy.dir.path());
+    }
+    start_all(&mut live, &[]);
+    let leader = &live[await_group(&live)];
+    let term = leader.field("sync_term");
+
+    start_all(&mut copies, &[]);
+    assert_eq!(copies[await_group(&copies)].shown("SET precious other"), "OK");
+    sleep(LONG);
+    assert_eq!(leader.shown("GET precious"), "\"v\"");
+    assert_eq!(leader.field("sync_term"), term);
+}
+
+#[test]
+fn a_snapshot_that_an_empty_aof_hides_blocks_the_founding() {
+    simulate!();
+    let [mut source] = peers();
+    source.store("precious");
+    let mut peers: [Peer; 3] = peers();
+    let list = list_of(&peers);
+    peers[0].start(&list, &[]);
+    peers[0].kill();
+    fs::copy(source.dir.join("dump.rdb"), peers[0].dir.join("dump.rdb")).unwrap();
+
+    start_all(&mut peers, &[]);
+    peers[1].await_problem("has a snapshot that it has not loaded");
+    assert_no_leader(&peers);
 }
 
 #[test]
