@@ -577,6 +577,7 @@ export const zh = {
   'DEL removed {0} keys from db {1}, such as {2}': 'DEL 删掉了 db {1} 的 {0} 个键，例如 {2}',
   'FLUSHDB removed {0} keys from db {1}': 'FLUSHDB 删掉了 db {1} 的 {0} 个键',
   'FLUSHALL removed {0} keys': 'FLUSHALL 删掉了 {0} 个键',
+  'This node knows no leader': '本节点不知道谁是主节点',
   'This server became a primary': '本实例成为主节点',
   'This server became a replica of {0}': '本实例成为 {0} 的从节点',
   'The link to {0} went down': '与 {0} 的连接已断开',

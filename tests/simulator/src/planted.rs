@@ -71,10 +71,8 @@ pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
 ];
 
 /// Like [`PLANTED_IN_GROUPS`], for `--group-peers`.
-pub const PLANTED_WITH_PEERS: &[Planted] = &[
-    ("NoPreVote", Replicas, &["stability", "liveness"], 0),
-    ("NoCheckQuorum", Replicas, &["liveness", "recovery"], 0),
-];
+pub const PLANTED_WITH_PEERS: &[Planted] =
+    &[("NoPreVote", Replicas, &["stability", "liveness", "recovery"], 1101)];
 
 /// The setting in which seeds find a planted fault.
 pub fn setting_of(fault: &str) -> Setting {

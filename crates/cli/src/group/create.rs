@@ -117,6 +117,8 @@ fn move_over(nodes: &mut [Node], replicas: usize, list: &str) -> Result<()> {
     nodes.iter_mut().try_for_each(make_durable)?;
     nodes.iter_mut().try_for_each(|node| give_list(node, list))?;
 
+    nodes.iter_mut().try_for_each(Node::drop_default_login)?;
+
     let has_leader = |it: &State| !it.text("group_leader").is_empty();
     nodes
         .iter_mut()

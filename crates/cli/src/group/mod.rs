@@ -89,6 +89,7 @@ fn problems_of(state: &State) -> Vec<String> {
 
     let fields = [
         ("group_problem", ""),
+        ("primary_port_wait_reason", "primary-port: "),
         ("sync_missing", "Missing members: "),
         ("group_other_users", "Other users are on "),
         ("group_other_directives", "Other directives are on "),

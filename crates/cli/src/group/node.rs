@@ -187,6 +187,16 @@ impl Node {
         Ok(!self.state()?.text("config_file").is_empty())
     }
 
+    /// Removes a `masterauth` that only repeats the default of `group-peers`. Otherwise it would stay behind
+    /// when `requirepass` changes.
+    pub(super) fn drop_default_login(&mut self) -> Result<()> {
+        let password = self.setting("requirepass")?;
+        if self.setting("masteruser")?.is_empty() && self.setting("masterauth")? == password {
+            self.set("masterauth", "")?;
+        }
+        Ok(())
+    }
+
     /// Lets the node log in at the others without `group-peers`, with the password that the list would
     /// make its default.
     pub(super) fn keep_login(&mut self) -> Result<()> {

@@ -17,6 +17,7 @@ use crate::engine::Engine;
 use crate::state::failover::FailoverRequest;
 use crate::state::group::KnownDigests;
 use crate::state::mailbox::Message;
+use crate::state::pause::Pause;
 use crate::state::primary_link::Primary;
 use crate::state::replicas::Replica;
 
@@ -53,6 +54,7 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
         is_empty: is_empty(engine),
         has_ignored_snapshot,
         ailment: stuck.or(disk_error),
+        is_paused: engine.pause(engine.host.now().steady_ms) != Pause::Off,
         is_leaving: engine.shutdown.is_on() || engine.is_stopping(),
         copied_bytes: engine.replicas.bytes_in.load(Relaxed).wrapping_add(loaded_bytes),
         replicas: engine.replicas.all().iter().filter_map(|replica| applied(replica)).collect(),

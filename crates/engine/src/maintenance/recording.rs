@@ -152,6 +152,9 @@ fn changes(before: &ObservedState, now: &ObservedState) -> Vec<(Kind, Phrase)> {
 
     match (&before.primary, &now.primary) {
         (Some(_), None) => add(Kind::Replication, phrase!("This server became a primary")),
+        (old, Some(new)) if old.as_ref() != Some(new) && new.starts_with("?:") => {
+            add(Kind::Replication, phrase!("This node knows no leader"));
+        }
         (old, Some(new)) if old.as_ref() != Some(new) => {
             add(Kind::Replication, phrase!("This server became a replica of {0}", new));
         }

@@ -50,6 +50,8 @@ pub struct Vitals {
     pub has_ignored_snapshot: bool,
     /// The reason why the server cannot work, if any.
     pub ailment: Option<String>,
+    /// CLIENT PAUSE holds the server's writes back.
+    pub is_paused: bool,
     /// The server is shutting down.
     pub is_leaving: bool,
     /// A number that changes while the server receives or loads data.
@@ -95,6 +97,8 @@ pub(super) struct Elector {
     progress_at: BootTime,
     ranks_last_until: BootTime,
     ailing_since: Option<BootTime>,
+    /// The last time at which the server was paused.
+    paused_at: Option<BootTime>,
     /// The time at which this node has begun to shut down as the leader.
     leaving_since: Option<BootTime>,
     /// The time of the last attempt to hand over.
@@ -145,6 +149,9 @@ impl Machine {
             }
         }
 
+        if vitals.is_paused {
+            elector.paused_at = Some(now);
+        }
         if !vitals.is_leaving {
             elector.leaving_since = None;
         }
@@ -188,8 +195,12 @@ impl Machine {
             }
             RoleChange::Follow(Some(leader)) => {
                 self.elector.joins = self.other_group_of(leader);
-                self.elector.home =
-                    self.fresh_answer(leader).and_then(|it| it.profile.status.group);
+
+                // A founding that is given up before this node has stored it should leave no trace here.
+                let membership =
+                    self.fresh_answer(leader).and_then(|it| it.profile.membership.as_ref());
+                let group = membership.filter(|it| !it.is_pending()).map(|it| it.group);
+                self.elector.home = group.or(self.elector.home);
             }
             RoleChange::Follow(None) => {}
             RoleChange::HandOver(_) => self.elector.handed_over_at = Some(self.facts.now),
@@ -290,6 +301,7 @@ impl Machine {
             is_fit: self.is_listed() && vitals.ailment.is_none() && !ranks_last,
             restarts: self.roster.config.restarts,
             is_resident: self.is_resident(),
+            home: self.elector.home,
             has_other_primary: self.has_other_primary(),
             is_empty: vitals.is_empty,
             has_unloaded_data: vitals.is_empty && vitals.has_ignored_snapshot,
@@ -407,15 +419,17 @@ impl Machine {
         };
         let since = self.facts.now - self.patience_ms();
 
+        // If an operator has paused all nodes, the followers apply nothing, and a successor could do no better.
+        let was_paused = self.elector.paused_at.is_some_and(|at| at > since);
+
         // Answered heartbeats alone are not enough, because a member may be unable to get the log.
         let is_with_leader = |member: &Member| {
             let has_kept_up =
                 self.elector.replicas.get(&member.id).is_some_and(|(_, at)| *at > since);
-            let gets_log = has_kept_up || !leader.is_stalled(member.id, since);
+            let gets_log = was_paused || has_kept_up || !leader.is_stalled(member.id, since);
             member.id == self.me.id || (gets_log && self.answered_at(member.id) > since)
         };
-        let mut has_quorum = leader.elected_at > since || membership.has_quorum(is_with_leader);
-        plant!(NoCheckQuorum, has_quorum = true);
+        let has_quorum = leader.elected_at > since || membership.has_quorum(is_with_leader);
 
         let is_ailing = self.elector.ailing_since.is_some_and(|at| at < since);
         let ailment = self.elector.vitals.as_ref().and_then(|it| it.ailment.clone());

@@ -24,7 +24,7 @@ pub(super) const PREDECESSORS_MAX: usize = 8;
 /// The reason for a founding. It decides which nodes may vote for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// No node is a resident, and one copy has all the data.
+    /// No node has lived in a group, and one copy has all the data.
     FirstStart,
     /// The group has lost its majority, and has `group-restart automatic`.
     Restart,
@@ -54,6 +54,8 @@ type Census = Vec<(Address, Profile)>;
 
 const END_COPY: &str =
     "Once the writes there have stopped and it has them all, send it REPLICAOF NO ONE.";
+const LOST: &str =
+    "A majority of the members have lost their data or their IDs, so writes may be lost.";
 const FOUND: &str = "Run ochre-cli --group found NODE, which shows what each node would lose.";
 
 impl Machine {
@@ -179,46 +181,33 @@ impl Machine {
 
     /// The founding that the nodes may begin by themselves, and the ID of its founder.
     fn plain_founding(&self, census: &Census) -> Result<(Cause, NodeId), Obstacle> {
-        let nodes = || census.iter().map(|(_, profile)| profile);
-        let newest = nodes().filter(|it| it.is_resident).max_by_key(|it| advance(it));
+        let nodes = Vec::from_iter(census.iter().map(|(_, profile)| profile));
+        let newest = nodes.iter().filter(|it| it.is_resident).max_by_key(|it| advance(it));
 
-        let Some(newest) = newest else {
-            if let Some((name, _)) = census.iter().find(|(_, it)| it.has_unloaded_data) {
-                return Err(format!(
-                    "{name} has a snapshot that it has not loaded. Its log says how to load it. If the \
-                     file may go, stop the node and remove the file."
-                ));
-            }
-
-            let has_all = |one: &&Profile| nodes().all(|other| covers(one, other));
-            // Equal copies count as one. The list's order parts them, because all nodes agree on it.
-            let founder = nodes().filter(has_all).min_by_key(|it| (it.is_empty, it.priority == 0));
-            return founder.map(|it| (Cause::FirstStart, it.status.id)).ok_or_else(|| {
-                format!("The nodes have different data, and no copy has all of it. {FOUND}")
-            });
-        };
-
-        let membership = newest.membership.as_ref().ok_or("A node is changing its group.")?;
         // A member that the list has dropped still votes.
-        let answers = |id| self.fresh_answers().any(|(_, it)| it.profile.status.id == id);
-        if membership.has_quorum(|member| member.id == self.me.id || answers(member.id)) {
-            return Err("The group elects a leader.".to_owned());
+        let answers =
+            |id| id == self.me.id || self.fresh_answers().any(|(_, it)| it.profile.status.id == id);
+        let membership = newest.and_then(|it| it.membership.as_ref());
+        if membership.is_some_and(|it| it.has_quorum(|member| answers(member.id))) {
+            return Err(if nodes.iter().all(|it| it.priority == 0) {
+                "No node may lead. Each has replica-priority 0, or incomplete data.".to_owned()
+            } else {
+                "The group elects a leader.".to_owned()
+            });
         }
 
-        let lost = "A majority of the members have lost their places, as after a loss of files, so writes may be lost.";
-        if !nodes().all(|it| it.restarts) || nodes().any(|it| it.stance == Stance::Serving) {
-            return Err(format!("{lost} {FOUND}"));
+        // A node that has lost its data may still know that there has been a group.
+        let had_group = nodes.iter().any(|it| it.is_resident || it.home.is_some());
+        let may_restart = nodes.iter().all(|it| it.restarts && it.stance != Stance::Serving);
+        if had_group && !may_restart {
+            return Err(format!("{LOST} {FOUND}"));
         }
 
-        // Data that is not of this group is not given up on a guess, not even by a cache.
-        let groups = lineage_of_groups(membership);
-        let is_known = |it: &Profile| {
-            it.status.group.is_some_and(|group| groups.contains(&group)) || covers(newest, it)
+        let founder = match newest {
+            Some(newest) => best_resident(&nodes, newest)?,
+            None => best_copy(census)?,
         };
-        if !nodes().all(is_known) || newest.status.acknowledged > newest.status.position {
-            return Err(format!("{lost} No copy is plainly the best. {FOUND}"));
-        }
-        Ok((Cause::Restart, newest.status.id))
+        Ok((if had_group { Cause::Restart } else { Cause::FirstStart }, founder))
     }
 
     /// The founding that this node should begin by itself now, if any.
@@ -324,7 +313,8 @@ impl Machine {
             Vec::from_iter(census.iter().map(|(_, it)| it).filter(|it| it.is_resident));
         residents.sort_by_key(|it| std::cmp::Reverse(advance(it)));
         let mut predecessors = Vec::new();
-        for group in residents.iter().flat_map(|it| &it.membership).flat_map(lineage_of_groups) {
+        let groups = residents.iter().flat_map(|it| &it.membership).flat_map(lineage_of_groups);
+        for group in groups.chain(census.iter().filter_map(|(_, it)| it.home)) {
             if !predecessors.contains(&group) && predecessors.len() < PREDECESSORS_MAX {
                 predecessors.push(group);
             }
@@ -459,6 +449,37 @@ impl Machine {
             Err(obstacle) => obstacle,
         }
     }
+}
+
+/// The ID of the most advanced resident, if it may replace the data of all other nodes.
+fn best_resident(nodes: &[&Profile], newest: &Profile) -> Result<NodeId, Obstacle> {
+    // Data that is not of this group is not given up on a guess, not even by a cache.
+    let groups = Vec::from_iter(newest.membership.iter().flat_map(lineage_of_groups));
+    let is_known = |it: &&Profile| {
+        it.status.group.is_some_and(|group| groups.contains(&group)) || covers(newest, it)
+    };
+
+    if !nodes.iter().all(is_known) || newest.status.acknowledged > newest.status.position {
+        return Err(format!("{LOST} No copy is plainly the best. {FOUND}"));
+    }
+    Ok(newest.status.id)
+}
+
+/// The ID of a node that has all writes of the others, among nodes that are in no group.
+fn best_copy(census: &Census) -> Result<NodeId, Obstacle> {
+    if let Some((name, _)) = census.iter().find(|(_, it)| it.has_unloaded_data) {
+        return Err(format!(
+            "{name} has a snapshot that it has not loaded. Its log says how to load it. If the file may \
+             go, stop the node and remove the file."
+        ));
+    }
+
+    // Equal copies count as one. The list's order parts them, because all nodes agree on it.
+    let nodes = || census.iter().map(|(_, profile)| profile);
+    let complete = nodes().filter(|one| nodes().all(|other| covers(one, other)));
+    let best = complete.min_by_key(|it| (it.is_empty, it.priority == 0));
+    best.map(|it| it.status.id)
+        .ok_or_else(|| format!("The nodes have different data, and no copy has all of it. {FOUND}"))
 }
 
 /// The name of a new group. One ID may found several, so the term is part of it.

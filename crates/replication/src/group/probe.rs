@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use super::{Address, MARK, Membership, PEERS_LISTED_MAX, Status};
+use super::{Address, MARK, Membership, NodeId, PEERS_LISTED_MAX, Status};
 use crate::lineage::Lineage;
 
 /// Digests of the settings that all nodes should share. They are not replicated.
@@ -104,6 +104,8 @@ pub struct Profile {
     pub restarts: bool,
     /// The node has lived in the group of its membership. Otherwise that has come with a backup.
     pub is_resident: bool,
+    /// The group in which the node's directory has lived, even if its data is gone.
+    pub home: Option<NodeId>,
     /// An operator has made the node a replica of a server outside the list, so its data may still change.
     pub has_other_primary: bool,
     /// The node has neither keys nor functions.
@@ -143,6 +145,7 @@ impl Profile {
             is_fit: words.get("fit")?,
             restarts: words.get("restarts")?,
             is_resident: words.get("resident")?,
+            home: words.text("home").and_then(NodeId::parse),
             has_other_primary: words.get("other-primary")?,
             is_empty: words.get("empty")?,
             has_unloaded_data: words.get("unloaded")?,
@@ -167,6 +170,7 @@ impl fmt::Display for Profile {
         write!(f, " same-directives={} sentinel-port={sentinel_port}", self.has_same_directives)?;
 
         self.name.iter().try_for_each(|name| write!(f, " name={name}"))?;
+        self.home.iter().try_for_each(|home| write!(f, " home={home}"))?;
         self.leader.iter().try_for_each(|leader| write!(f, " leader={leader}"))?;
         f.write_str(" list=")?;
         self.list.iter().try_for_each(|entry| write!(f, "{entry},"))?;
@@ -194,7 +198,7 @@ fn a_profile_is_read_back_also_with_further_words() {
         "status=66799bde70774b9d,1,3,5765627a27bdd512,2:2654,77,2:2000,false,16,true stance=free \
          priority=100 fit=true restarts=false resident=true other-primary=false empty=false \
          lineage=5,0,0,{:040x}:9 unloaded=false same-users=true same-directives=false sentinel-port=26379 \
-         name=a:1 leader=b:2 list=a:1,b:2, {MARK} 5765627a27bdd512 2 66799bde70774b9d@a:1 \
+         name=a:1 home=0000000000000007 leader=b:2 list=a:1,b:2, {MARK} 5765627a27bdd512 2 66799bde70774b9d@a:1 \
          founded=2,true,1800000000,0000000000000007",
         1
     );

@@ -198,8 +198,8 @@ impl Machine {
             .then(|| "Its group-peers has no entry of this node's list".to_owned())
     }
 
-    /// Whether this node may ask the one at a member's address for its vote or its support.
-    pub(super) fn may_address(&self, address: &Address) -> bool {
+    /// Whether the list leads to an address, or there is no list. Only then may this node send requests there.
+    pub fn may_address(&self, address: &Address) -> bool {
         let list = &self.roster.config.list;
         list.is_empty() || list.contains(address) || self.fresh_answer(address).is_some()
     }

@@ -33,6 +33,8 @@ const TICK: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_millis(300);
 /// The pause after a node has refused the login, because each attempt is in its ACL log.
 const REFUSED_PERIOD: Duration = Duration::from_secs(1);
+/// The age at which a probe's connection is replaced. Only a new one shows a changed password or port.
+const CONNECTION_MS: Millis = 5000;
 /// The wait for a connection, and for each answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a problem is not worth a line in the log. An election takes less.
@@ -72,7 +74,14 @@ fn update_probes(
         }
         let entry = Arc::new(());
         let owner = Arc::downgrade(&entry);
-        let prober = Prober { engine, tls, name: name.clone(), client: None, attempts: 0 };
+        let prober = Prober {
+            engine,
+            tls,
+            name: name.clone(),
+            client: None,
+            connected_at: BootTime::MIN,
+            source: Source::Announcement,
+        };
 
         // After a failure the node counts as silent, and the next tick tries again.
         if instance::spawn("group-probe", move || prober.run(&owner)).is_ok() {
@@ -133,8 +142,17 @@ struct Prober {
     tls: &'static Tls,
     name: Address,
     client: Option<NodeClient>,
-    /// The number of connections since the node has last answered.
-    attempts: usize,
+    connected_at: BootTime,
+    /// The source of the address for the next connection.
+    source: Source,
+}
+
+/// The places that may know a node's address. They take turns, because any of them may be wrong or silent.
+#[derive(Clone, Copy)]
+enum Source {
+    LastAnswer,
+    Announcement,
+    Dns,
 }
 
 impl Prober {
@@ -185,23 +203,23 @@ impl Prober {
         }
         let is_right = group::with(engine, |it| it.handle_profile(&self.name, asked_at, profile));
         if is_right {
-            self.attempts = 0;
-            self.client = Some(client);
+            self.source = Source::LastAnswer;
+            self.client = Some(client).filter(|_| asked_at - self.connected_at < CONNECTION_MS);
         }
         Ok(is_right)
     }
 
-    /// Connects to the node. Its announced address, DNS and its last address take turns, because any of
-    /// them may be wrong or silent.
+    /// Connects to the node, at the address that the next source has.
     fn connect(&mut self) -> Result<NodeClient, NodeError> {
         let Address { host, port } = &self.name;
         let book = &self.engine.group.addresses;
-        self.attempts += 1;
+        self.connected_at = self.engine.host.boot_time();
 
-        let known = match self.attempts % 3 {
-            1 => book.take_announced(&self.name),
-            2 => None,
-            _ => book.proven(host, *port),
+        let known;
+        (known, self.source) = match self.source {
+            Source::LastAnswer => (book.proven(host, *port), Source::Announcement),
+            Source::Announcement => (book.take_announced(&self.name), Source::Dns),
+            Source::Dns => (None, Source::LastAnswer),
         };
         let addresses: Vec<SocketAddr> = match known {
             Some(address) => vec![address],

@@ -100,6 +100,8 @@ pub(super) enum Cause {
     MemoryNotCounted,
     #[error("the AOF would stay in the old directory. Set appendonly to no first")]
     AofIsOn,
+    #[error("the files of the group would stay in the old directory. Stop the node, and move them")]
+    PeersAreSet,
     #[error("slots of this node are moving. Finish or cancel that first")]
     SlotsMove,
     #[error("set it to 0 first, and wait until INFO shows no sync_state")]
@@ -361,6 +363,9 @@ fn load_tls(&Change { process, settings, .. }: &Change<'_>) -> Result<Undo, Caus
 fn change_dir(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Cause> {
     if settings.append_only && settings.dir != engine.settings().dir {
         return Err(Cause::AofIsOn);
+    }
+    if !settings.group_peers.is_empty() && settings.dir != engine.settings().dir {
+        return Err(Cause::PeersAreSet);
     }
     enter_dir(&settings.dir).map_err(Cause::Directory)?;
     Ok(Undo::RunAgain)

@@ -38,6 +38,24 @@ pub(super) fn handle_option(cx: &mut Context<'_>, option: &[u8], text: &[u8]) ->
     is(option, "move").then(|| answer_about_move(cx, text))
 }
 
+/// Whether the client is the user as whom this server logs in at other nodes. That client knows the
+/// password already, so it may name any address for this server to send it to.
+fn is_own_user(cx: &Context<'_>) -> bool {
+    let user = &cx.runtime().settings.replica.user;
+    let own = if user.is_empty() { &b"default"[..] } else { user };
+    cx.session.access.user().is_some_and(|user| *user.name == *own)
+}
+
+/// Refuses an address outside `group-peers` from any other user, because this server would log in there.
+fn check_address(cx: &Context<'_>, address: &Address) -> Result {
+    if is_own_user(cx) || group::with(cx.engine, |machine| machine.may_address(address)) {
+        return Ok(());
+    }
+    Err(ReplyError::fixed(
+        "NOPERM Only this server's masteruser may name an address outside group-peers",
+    ))
+}
+
 /// Handles REPLCONF PEER, the probe of a node with `group-peers`.
 fn answer_probe(cx: &mut Context<'_>, text: &[u8]) -> Result {
     let engine = cx.engine;
@@ -51,12 +69,9 @@ fn answer_probe(cx: &mut Context<'_>, text: &[u8]) -> Result {
         elector::tick(engine, None);
     }
 
-    // This server will send its password to the announced address, so only its own user may name one.
-    let own_user =
-        if settings.replica.user.is_empty() { &b"default"[..] } else { &settings.replica.user };
     if let Some(name) = &probe.name
         && let Ok(sender) = cx.session.info.addr.parse::<SocketAddr>()
-        && cx.session.access.user().is_some_and(|user| *user.name == *own_user)
+        && is_own_user(cx)
     {
         engine.group.addresses.announce(name, SocketAddr::new(sender.ip(), name.port));
     }
@@ -74,6 +89,10 @@ fn answer(cx: &mut Context<'_>, option: &str, text: &[u8]) -> Result {
     let engine = cx.engine;
     let request = str::from_utf8(text).ok().and_then(|text| Request::parse(option, text));
     let request = request.ok_or(SYNTAX)?;
+    if let RequestKind::Heartbeat { address, .. } = &request.kind {
+        check_address(cx, address)?;
+    }
+
     let Some(answer) = group::with(engine, |machine| machine.handle_request(&request)) else {
         return Err(TAKES_NO_PART);
     };
@@ -122,6 +141,10 @@ fn handshake(cx: &Context<'_>) -> Option<Handshake> {
 /// Fails unless the group's rules let this server send its data to the client.
 pub(super) fn admit(cx: &mut Context<'_>) -> Result {
     let handshake = handshake(cx);
+    if let Some(handshake) = &handshake {
+        check_address(cx, &handshake.address)?;
+    }
+
     match group::with(cx.engine, |machine| machine.admit(handshake.as_ref())) {
         Ok(grant) => cx.session.replconf_options.grant = grant,
         // A backup may be taken from any node.

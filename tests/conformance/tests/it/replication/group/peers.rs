@@ -367,6 +367,52 @@ fn a_lost_majority_stops_the_group_unless_it_may_restart() {
 }
 
 #[test]
+fn nodes_that_have_only_lost_their_data_files_found_no_empty_group() {
+    simulate!();
+    let mut peers = group(&["--appendonly", "no", "--rdb-del-sync-files", "yes"]);
+    peers.iter_mut().for_each(Peer::kill);
+    start_all(&mut peers, &["--appendonly", "no"]);
+    peers[0].await_problem("--group found");
+    assert_no_leader(&peers);
+}
+
+#[test]
+fn a_pause_of_all_nodes_causes_no_election() {
+    simulate!();
+    let peers = group(&["--sync-timeout", "2000", "--repl-ping-replica-period", "1"]);
+    let term = peers[0].field("sync_term");
+    peers.iter().rev().for_each(|peer| assert_eq!(peer.shown("CLIENT PAUSE 6000 WRITE"), "OK"));
+    sleep(LONG);
+    assert_eq!(peers[await_group(&peers)].field("sync_term"), term);
+}
+
+#[test]
+fn no_other_user_can_make_a_node_send_its_password_elsewhere() {
+    simulate!();
+    let peers = group(&[]);
+    let group = peers[0].field("sync_group");
+    let status = format!("1,1,9,{group},9:9,1,9:9,false,16,true");
+
+    for peer in &peers[..2] {
+        assert_eq!(peer.shown("ACL SETUSER spy on >pw +replconf +psync"), "OK");
+        let mut spy = peer.server().client();
+        spy.ok("AUTH spy pw");
+        let heartbeat = format!("REPLCONF HEARTBEAT \"{status} 9 true 127.0.0.1:1 0\"");
+        assert!(spy.shown(&heartbeat).contains("NOPERM Only"));
+        spy.ok(&format!("REPLCONF listening-port 1 capa sync={status}"));
+        assert!(spy.shown("PSYNC ? -1").contains("NOPERM Only"));
+    }
+}
+
+#[test]
+fn a_password_that_the_next_connection_would_lack_is_reported_before() {
+    simulate!();
+    let peers = group(&[]);
+    assert_eq!(peers[1].shown("CONFIG SET masterauth wrong"), "OK");
+    eventually("it reaches nobody", || peers[1].field("group_nodes_up") == "1");
+}
+
+#[test]
 fn a_leader_that_the_list_drops_is_replaced() {
     simulate!();
     let [leader, second, third] = group(&[]);
