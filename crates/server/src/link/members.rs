@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -119,8 +119,9 @@ fn is_malformed(host: &str) -> bool {
 struct Driver {
     engine: &'static Engine,
     services: Services,
-    /// For each peer, whether its link has logged an error. A link ends when its entry is removed.
-    links: BTreeMap<Address, Arc<AtomicBool>>,
+    /// For each peer, whether its link has logged an error, and the address that the probes had found at
+    /// its start. A link ends when its entry is removed.
+    links: BTreeMap<Address, (Arc<AtomicBool>, Option<SocketAddr>)>,
     /// Set once the threads `group-slots` and `group-rejoin` run. They end when this is dropped.
     cluster_threads: Option<Arc<()>>,
     /// Set while the thread `group-timer` runs. It ends when this is dropped.
@@ -194,15 +195,20 @@ impl Driver {
         result.is_ok()
     }
 
-    /// Keeps one link to each peer.
+    /// Keeps one link to each peer. A node of `group-peers` that has moved gets a new one at once, because it
+    /// would stand for election before the old link has given up.
     fn update_links(&mut self) {
         let peers = group::with(self.engine, |machine| Vec::from_iter(machine.peers().cloned()));
-        self.links.retain(|address, _| peers.contains(address));
+        let proven = |it: &Address| self.engine.group.addresses.proven(&it.host, it.port);
+        self.links
+            .retain(|address, (_, found)| peers.contains(address) && *found == proven(address));
+
         for address in peers {
             if self.links.contains_key(&address) {
                 continue;
             }
             let entry = Arc::default();
+            let found = proven(&address);
             let link = PeerLink {
                 engine: self.engine,
                 services: self.services,
@@ -213,7 +219,7 @@ impl Driver {
             };
             // After a failure the peer counts as silent, and the next step tries again.
             if instance::spawn("group-link", move || link.run()).is_ok() {
-                self.links.insert(address, entry);
+                self.links.insert(address, (entry, found));
             }
         }
     }

@@ -58,15 +58,29 @@ pub(super) fn run_timer(engine: &'static Engine, tls: &'static Tls, owner: &Weak
     engine.group.addresses.keep(&[]);
 }
 
-/// Keeps one thread for each probed node. A thread ends when its entry is removed.
+/// The thread of one probed node. It ends when this is dropped.
+struct ProbeThread {
+    _owner: Arc<()>,
+    /// The address that the node had announced at the last tick.
+    announced: Option<SocketAddr>,
+}
+
+/// Keeps one thread for each probed node. A node that has moved gets a new one, because the old one may
+/// wait for seconds at the old address.
 fn update_probes(
     engine: &'static Engine,
     tls: &'static Tls,
-    probes: &mut BTreeMap<Address, Arc<()>>,
+    probes: &mut BTreeMap<Address, ProbeThread>,
 ) {
     let names = group::with(engine, |machine| Vec::from_iter(machine.probed().cloned()));
-    engine.group.addresses.keep(&names);
-    probes.retain(|name, _| names.contains(name));
+    let book = &engine.group.addresses;
+    book.keep(&names);
+    probes.retain(|name, thread| {
+        let before = std::mem::replace(&mut thread.announced, book.announced(name));
+        let has_moved =
+            thread.announced != before && thread.announced != book.proven(&name.host, name.port);
+        names.contains(name) && !has_moved
+    });
 
     for name in names {
         if probes.contains_key(&name) {
@@ -74,6 +88,7 @@ fn update_probes(
         }
         let entry = Arc::new(());
         let owner = Arc::downgrade(&entry);
+        let announced = book.announced(&name);
         let prober = Prober {
             engine,
             tls,
@@ -85,7 +100,7 @@ fn update_probes(
 
         // After a failure the node counts as silent, and the next tick tries again.
         if instance::spawn("group-probe", move || prober.run(&owner)).is_ok() {
-            probes.insert(name, entry);
+            probes.insert(name, ProbeThread { _owner: entry, announced });
         }
     }
 }
@@ -159,7 +174,13 @@ impl Prober {
     fn run(mut self, owner: &Weak<()>) {
         let mut pace = Pace::default();
         while owner.strong_count() > 0 && !self.engine.is_stopping() {
-            let error = match self.exchange() {
+            let result = self.exchange();
+            if owner.strong_count() == 0 {
+                // A late failure must not hide the answer that a successor has got.
+                return;
+            }
+
+            let error = match result {
                 Ok(true) => {
                     pace.wait(self.engine, PERIOD);
                     continue;
@@ -218,7 +239,7 @@ impl Prober {
         let known;
         (known, self.source) = match self.source {
             Source::LastAnswer => (book.proven(host, *port), Source::Announcement),
-            Source::Announcement => (book.take_announced(&self.name), Source::Dns),
+            Source::Announcement => (book.announced(&self.name), Source::Dns),
             Source::Dns => (None, Source::LastAnswer),
         };
         let addresses: Vec<SocketAddr> = match known {

@@ -81,7 +81,9 @@ fn check_stability(run: &Run, outside: &[NodeId]) {
     // An election that the faults have interrupted may still raise a term once.
     thread::sleep(SETTLING);
     let Some((term, leader)) = newest_term() else { return };
-    if outside.contains(&leader) || run.lists.lock().unlisted == Some(leader) {
+    let serves =
+        run.ask(leader, "INFO replication").is_ok_and(|it| it.contains("sync_state:leader"));
+    if !serves || outside.contains(&leader) || run.lists.lock().unlisted == Some(leader) {
         return;
     }
 

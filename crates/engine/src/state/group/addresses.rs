@@ -19,7 +19,7 @@ pub struct AddressBook(Mutex<BTreeMap<Address, Whereabouts>>);
 struct Whereabouts {
     /// The address at which the node has last answered.
     proven: Option<SocketAddr>,
-    /// The address from which the node has last sent a probe, until that has been tried.
+    /// The address from which the node has last sent a probe.
     announced: Option<SocketAddr>,
 }
 
@@ -52,8 +52,8 @@ impl AddressBook {
         }
     }
 
-    /// Takes the address from which a node has last sent a probe.
-    pub fn take_announced(&self, name: &Address) -> Option<SocketAddr> {
-        self.0.lock().get_mut(name)?.announced.take()
+    /// The address from which a node has last sent a probe.
+    pub fn announced(&self, name: &Address) -> Option<SocketAddr> {
+        self.0.lock().get(name)?.announced
     }
 }
