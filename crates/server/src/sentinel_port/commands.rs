@@ -23,6 +23,8 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 /// Some clients recognize this text, and go on without their password.
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default \
                            user. Are you sure your configuration is correct?";
+/// redis-py goes on to the next sentinel after this code, but not after ERR or MASTERDOWN.
+const NOT_READY: &str = "LOADING This node hears no leader now. Ask another node";
 const UNKNOWN: &str = "ERR unknown command, or wrong number of arguments. This is sentinel-port, which \
                        only says where the primary is";
 
@@ -181,6 +183,10 @@ impl Session {
         }
         if !self.is_logged_in {
             return Err(NO_AUTH);
+        }
+        // Lettuce asks only the first sentinel whose handshake succeeds, even if that one names no primary.
+        if view.leader.is_none() {
+            return Err(NOT_READY);
         }
 
         self.protocol = protocol;

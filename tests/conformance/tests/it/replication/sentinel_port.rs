@@ -169,6 +169,8 @@ fn subscribers_learn_of_the_successor_of_a_killed_leader_and_nobody_is_named_wit
     assert!(servers_of(&client.line("SENTINEL MASTERS")).is_empty());
     assert!(client.shown("SENTINEL MASTER m").contains("hears no leader"));
     assert!(client.shown("SENTINEL CKQUORUM m").contains("NOQUORUM"));
+    // Only a failed handshake makes Lettuce ask the next node.
+    assert!(client.shown("HELLO 3").contains("LOADING"));
 }
 
 #[test]
@@ -305,7 +307,9 @@ fn only_the_ports_own_password_opens_it() {
     assert!(server.client().shown("AUTH own").contains("WRONGPASS"));
 
     server.client().ok("CONFIG SET sentinel-port-password new");
-    assert_eq!(Client::connect(port).line("HELLO 3 AUTH default new").error(), None);
+    let mut client = Client::connect(port);
+    assert!(client.shown("HELLO 3 AUTH default new").contains("hears no leader"));
+    assert_eq!(client.shown("PING"), "PONG");
 }
 
 #[test]
