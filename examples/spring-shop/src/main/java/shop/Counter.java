@@ -48,7 +48,7 @@ public class Counter {
     @PutMapping("/products/{product}/orders/{number}")
     ResponseEntity<String> buy(
             @PathVariable String product, @PathVariable long number, @SessionAttribute(required = false) String buyer)
-            throws InterruptedException, TimeoutException {
+            throws TimeoutException {
         if (buyer == null) {
             return ResponseEntity.status(HttpStatus.UNAUTHORIZED).body("log in first\n");
         }

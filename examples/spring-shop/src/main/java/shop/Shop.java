@@ -1,6 +1,10 @@
 package shop;
 
 import io.lettuce.core.ClientOptions.DisconnectedBehavior;
+import io.lettuce.core.SocketOptions;
+import io.lettuce.core.SocketOptions.KeepAliveOptions;
+import io.lettuce.core.SocketOptions.TcpUserTimeoutOptions;
+import java.time.Duration;
 import org.redisson.Redisson;
 import org.redisson.api.RedissonClient;
 import org.redisson.client.codec.StringCodec;
@@ -29,9 +33,23 @@ public class Shop {
         return options -> options.disconnectedBehavior(DisconnectedBehavior.REJECT_COMMANDS);
     }
 
+    /** By default, Lettuce keeps its connection to a host that has lost its power. */
+    @Bean
+    LettuceClientOptionsBuilderCustomizer noticeDeadHosts() {
+        var userTimeout = TcpUserTimeoutOptions.builder().enable().tcpUserTimeout(Duration.ofSeconds(10));
+        var keepAlive = KeepAliveOptions.builder().enable().idle(Duration.ofSeconds(5)).interval(Duration.ofSeconds(2)).count(3);
+        var socket = SocketOptions.builder().tcpUserTimeout(userTimeout.build()).keepAlive(keepAlive.build());
+        return options -> options.socketOptions(socket.build());
+    }
+
     @Bean(destroyMethod = "shutdown")
     RedissonClient redisson(DataRedisProperties redis) {
         var config = new Config().setCodec(StringCodec.INSTANCE).setPassword(redis.getPassword());
+        if (redis.getSentinel() == null) {
+            config.useSingleServer().setAddress("redis://" + redis.getHost() + ":" + redis.getPort());
+            return Redisson.create(config);
+        }
+
         var servers = config.useSentinelServers().setMasterName(redis.getSentinel().getMaster());
         redis.getSentinel().getNodes().forEach(node -> servers.addSentinelAddress("redis://" + node));
         // By default, Redisson reads from replicas. They may not have the last order yet.
