@@ -79,7 +79,15 @@ const WITH_PEERS: &[&str] = &[PLAIN, "slow", "tools", "peers"];
 
 /// Whether `step` runs the tests that name it in their `ignore`.
 pub(crate) fn runs_ignored_tests(step: &str) -> bool {
-    let special = ["applications", "bad-day", "buckets", "java-go", "redis-py", "upgrade"];
+    let special = [
+        "applications",
+        "bad-day",
+        "buckets",
+        "group-applications",
+        "java-go",
+        "redis-py",
+        "upgrade",
+    ];
     WITH_PEERS[1..].contains(&step) || special.contains(&step)
 }
 
@@ -153,6 +161,9 @@ const SECOND_TIER: &[Stage] = &[
             step("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
             step("partitions", "failovers in network namespaces; needs root", partitions),
             step("pods", "the chart's pods at changing addresses; needs root", pods),
+            step("group-applications", "real clients on a group that fails; needs root", |tally| {
+                clients("group-applications", tally)
+            }),
             step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
             step("twin", "seeded jobs beside Redis 8.8, in control groups; needs root", twin),
         ],

@@ -35,6 +35,7 @@ const SECOND_TIER: &[(&str, &str)] = &[
     ("valgrind", "valgrind"),
     ("go", "golang-go"),
     ("ip", "iproute2"),
+    ("haproxy", "haproxy"),
     ("mvn", "maven"),
     ("javac", "default-jdk-headless"),
     ("sidekiq", "ruby-sidekiq"),

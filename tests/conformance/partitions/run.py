@@ -80,29 +80,49 @@ def eventually(what, attempt, seconds=120, pause=0.1):
     raise TimeoutError(what)
 
 
-class Node:
-    """A process with a network namespace, an address and a directory."""
+class Host:
+    """A network namespace with an address."""
 
     numbers = itertools.count(2)
 
-    def __init__(self, root, command, lines):
-        number = next(Node.numbers)
+    def __init__(self):
+        number = next(Host.numbers)
         self.name = f"node{number}"
         self.host = f"10.77.0.{number}"
-        self.command = command
-        self.dir = root / self.name
-        self.dir.mkdir()
-        (self.dir / "ochre.conf").write_text(f"port {PORT}\nbind {self.host}\nrequirepass {PASSWORD}\n{lines}\n")
         shell(f"ip netns add {self.name}")
         shell(f"ip link add {self.name} up master br0 type veth peer eth0 netns {self.name}")
         for step in [f"address add {self.host}/24 dev eth0", "link set eth0 up", "link set lo up"]:
             shell(f"ip -n {self.name} {step}")
+
+    def spawn(self, words, directory):
+        """Starts a process here. Its output goes to the file `log` in its directory."""
+        words = ["nsenter", f"--net=/run/netns/{self.name}", *words]
+        with open(directory / "log", "a") as log:
+            return subprocess.Popen(words, cwd=directory, stdout=log, stderr=log)
+
+    def cut_from(self, others):
+        """Drops all packets between this host and the others, by an address that nobody has."""
+        for other in set(others) - {self}:
+            for one, two in [(self, other), (other, self)]:
+                shell(f"ip -n {one.name} neighbour replace {two.host} lladdr 02:00:00:00:00:01 dev eth0")
+
+    def heal(self):
+        shell(f"ip -n {self.name} neighbour flush all nud permanent")
+
+
+class Node(Host):
+    """A process with a host and a directory."""
+
+    def __init__(self, root, command, lines):
+        super().__init__()
+        self.command = command
+        self.dir = root / self.name
+        self.dir.mkdir()
+        (self.dir / "ochre.conf").write_text(f"port {PORT}\nbind {self.host}\nrequirepass {PASSWORD}\n{lines}\n")
         self.start()
 
     def start(self):
-        words = ["nsenter", f"--net=/run/netns/{self.name}", self.command[0], "./ochre.conf", *self.command[1:]]
-        with open(self.dir / "log", "a") as log:
-            self.process = subprocess.Popen(words, cwd=self.dir, stdout=log, stderr=log)
+        self.process = self.spawn([self.command[0], "./ochre.conf", *self.command[1:]], self.dir)
         eventually("it starts", lambda: self.call("PING"))
 
     def kill(self):
@@ -118,12 +138,6 @@ class Node:
 
     def info(self):
         return self.call("INFO replication")
-
-    def cut_from(self, others):
-        """Drops all packets between this node and the others, by an address that nobody has."""
-        for other in set(others) - {self}:
-            for one, two in [(self, other), (other, self)]:
-                shell(f"ip -n {one.name} neighbour replace {two.host} lladdr 02:00:00:00:00:01 dev eth0")
 
 
 class Run:
@@ -175,7 +189,7 @@ class Run:
     def settle(self):
         """Heals the network, and waits until each shard is whole. Its primary then comes first."""
         for node in self.nodes:
-            shell(f"ip -n {node.name} neighbour flush all nud permanent")
+            node.heal()
 
         def is_whole(shard):
             shard.sort(key=lambda node: "role:slave" in node.info())
@@ -347,26 +361,27 @@ class Run:
         client = Client(self.await_writes(servers).host)
         return {value for key in KEYS for value in self.operate(client, key, 0)["elements"]}
 
-    def verdict(self):
-        # Each unknown outcome doubles the search. The reads tell the only place that such an append
-        # can have. One that no read has seen can only come after the last reads, and is left out.
-        places = {}
-        for call in self.calls:
-            places.update(zip(call.get("elements", []), itertools.count(1)))
-        calls = [call for call in self.calls if call["Known"] or call["Value"] in places]
-        for call in calls:
-            if not call["Known"]:
-                call["List"] = {"Length": places[call["Value"]]}
-            if (elements := call.pop("elements", None)) is not None:
-                digest = 0
-                for value in elements:
-                    digest = (digest * 1000003 + value) % (2**31 - 1)
-                call["List"] = {"Length": len(elements), "Hash": digest}
-        return subprocess.check_output([self.root / "check"], input=json.dumps(calls), text=True).strip()
+
+def porcupine(root, history):
+    """Returns Ok, Illegal or Unknown."""
+    # Each unknown outcome doubles the search. The reads tell the only place that such an append
+    # can have. One that no read has seen can only come after the last reads, and is left out.
+    places = {}
+    for call in history:
+        places.update(zip(call.get("elements", []), itertools.count(1)))
+    calls = [call for call in history if call["Known"] or call["Value"] in places]
+    for call in calls:
+        if not call["Known"]:
+            call["List"] = {"Length": places[call["Value"]]}
+        if (elements := call.pop("elements", None)) is not None:
+            digest = 0
+            for value in elements:
+                digest = (digest * 1000003 + value) % (2**31 - 1)
+            call["List"] = {"Length": len(elements), "Hash": digest}
+    return subprocess.check_output([root / "check"], input=json.dumps(calls), text=True).strip()
 
 
 def run_all(root, program, sentinel=None, *names):
-    shell("mount -t tmpfs none /run && ip link add br0 up type bridge && ip address add 10.77.0.1/24 dev br0")
     for name in names or ["sentinel:1", "cluster:1", "sentinel:0", "cluster:0"]:
         print(name, flush=True)
         run = Run(root, int(name[-1]))
@@ -380,14 +395,18 @@ def run_all(root, program, sentinel=None, *names):
             run.is_over = True
             for node in run.nodes:
                 node.kill()
-        verdict = run.verdict()
+        verdict = porcupine(root, run.calls)
         print(f"  Porcupine, on {len(run.calls)} calls: {verdict}", flush=True)
         assert verdict == ("Ok" if run.replicas else "Illegal")
 
 
-def main():
+def isolate(function):
+    """Calls a function with a directory and the arguments, in a network and with mounts of its own."""
     if root := os.environ.get("OCHRE_PARTITIONS_ROOT"):
-        return run_all(Path(root), *sys.argv[1:])
+        shell("mount -t tmpfs none /run")
+        # Without a hardware address of its own, the bridge would change it when a host is added.
+        shell("ip link add br0 up address 02:00:00:00:00:02 type bridge && ip address add 10.77.0.1/24 dev br0")
+        return function(Path(root), *sys.argv[1:])
     root = tempfile.mkdtemp(prefix="ochre-partitions-")
     subprocess.run(["go", "build", "-buildvcs=false", "-o", f"{root}/check"], cwd=Path(__file__).parent, check=True)
     # The bridge, the namespaces and the servers all end with this process.
@@ -398,4 +417,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    isolate(run_all)

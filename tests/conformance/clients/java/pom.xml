@@ -29,6 +29,12 @@
       <version>4.8.0</version>
     </dependency>
     <dependency>
+      <!-- Lettuce needs this for the TCP user timeout. On ARM, the classifier is linux-aarch_64. -->
+      <groupId>io.netty</groupId>
+      <artifactId>netty-transport-native-epoll</artifactId>
+      <classifier>linux-x86_64</classifier>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-data-redis</artifactId>
     </dependency>

@@ -8,6 +8,7 @@ mod budget;
 mod client;
 mod command;
 mod connection;
+mod group;
 mod java_and_go;
 mod large_arguments;
 mod libraries;

@@ -4,6 +4,7 @@ import io.lettuce.core.ClientOptions.DisconnectedBehavior;
 import io.lettuce.core.SocketOptions;
 import io.lettuce.core.SocketOptions.KeepAliveOptions;
 import io.lettuce.core.SocketOptions.TcpUserTimeoutOptions;
+import io.lettuce.core.resource.EpollProvider;
 import java.time.Duration;
 import org.redisson.Redisson;
 import org.redisson.api.RedissonClient;
@@ -36,7 +37,7 @@ public class Shop {
     /** By default, Lettuce keeps its connection to a host that has lost its power. */
     @Bean
     LettuceClientOptionsBuilderCustomizer noticeDeadHosts() {
-        var userTimeout = TcpUserTimeoutOptions.builder().enable().tcpUserTimeout(Duration.ofSeconds(10));
+        var userTimeout = TcpUserTimeoutOptions.builder().enable(EpollProvider.isAvailable()).tcpUserTimeout(Duration.ofSeconds(10));
         var keepAlive = KeepAliveOptions.builder().enable().idle(Duration.ofSeconds(5)).interval(Duration.ofSeconds(2)).count(3);
         var socket = SocketOptions.builder().tcpUserTimeout(userTimeout.build()).keepAlive(keepAlive.build());
         return options -> options.socketOptions(socket.build());
