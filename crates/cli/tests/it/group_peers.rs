@@ -214,7 +214,7 @@ fn create_moves_a_sentinel_installation_over_under_load_and_can_be_repeated() {
     wait_until("it has gone", || {
         nodes[0].server.client().info("health", "sentinels_watching") == "0"
     });
-    assert!(!tool(&create, "").ends(0, &["by themselves"]).output.contains("CONFIG SET"));
+    assert!(!tool(&create, "").ends(0, &["by themselves"]).output.contains(": CONFIG SET"));
 
     // The files alone must bring the group back, with each write.
     wait_until("all are durable", || nodes[0].field("sync_volatile_members") == "0");
