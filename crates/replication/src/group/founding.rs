@@ -8,7 +8,10 @@
 //! backup makes no resident. So a restore founds a new group, and a lost majority does not.
 //!
 //! Failure: a founding that is interrupted before its first entry is tried again. After that entry, the
-//! members elect as usual, and the next leader completes it. `model/sync.pml` checks this with `-DFOUND`.
+//! members elect as usual, and the next leader completes it. If too few of them have left their old group
+//! for that, it counts as a lost majority.
+//!
+//! `model/sync.pml` checks this with `-DFOUND`.
 
 use ochre_base::trace::{self, Trace};
 
@@ -184,10 +187,14 @@ impl Machine {
         let nodes = Vec::from_iter(census.iter().map(|(_, profile)| profile));
         let newest = nodes.iter().filter(|it| it.is_resident).max_by_key(|it| advance(it));
 
-        // A member that the list has dropped still votes.
-        let answers =
-            |id| id == self.me.id || self.fresh_answers().any(|(_, it)| it.profile.status.id == id);
+        // A member that the list has dropped still votes. One that still has another group's data does not,
+        // as when the founder has crashed right after its first entry.
         let membership = newest.and_then(|it| it.membership.as_ref());
+        let group = membership.map(|it| it.group);
+        let answered = self.fresh_answers().map(|(_, it)| it.profile.status).chain(self.status());
+        let voters = Vec::from_iter(answered.filter(|it| it.group.is_none() || it.group == group));
+        let answers = |id| voters.iter().any(|it| it.id == id);
+
         if membership.is_some_and(|it| it.has_quorum(|member| answers(member.id))) {
             return Err(if nodes.iter().all(|it| it.priority == 0) {
                 "No node may lead. Each has replica-priority 0, or incomplete data.".to_owned()

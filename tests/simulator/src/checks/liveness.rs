@@ -122,6 +122,12 @@ fn choose_outside(run: &Run, dice: &mut Dice) -> Result<Option<Vec<NodeId>>> {
         }
         let Some(newest) = groups::newest(&reports).map(members) else { return Ok(None) };
 
+        // The leader is about to remove a member that the list has dropped, even from the core.
+        let unlisted = run.lists.lock().unlisted.and_then(|node| field(&reports[node], "sync_id"));
+        if unlisted.is_some_and(|id| newest.contains(&id)) {
+            return Ok(None);
+        }
+
         let is_sound = |info: &str| {
             members(info) == newest
                 && field(info, "sync_term") != Some("0")

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ochre_base::trace::Trace;
 
-use super::Verdict;
+use super::{Verdict, foundings};
 use crate::history::{Cause, History, before, is};
 use crate::kubernetes::Kubernetes;
 use crate::operator::Order;
@@ -21,7 +21,11 @@ pub(super) fn check(plan: &Plan, kubernetes: Kubernetes, history: &History, verd
         return;
     }
 
-    for &(node, time) in &history.disconnections {
+    // Some runs start their clients before the founding. A rival founder that steps back may close them.
+    let founded = foundings::times(history).first().copied().filter(|_| plan.sentinels.is_empty());
+    let since = founded.unwrap_or_default();
+
+    for &(node, time) in history.disconnections.iter().filter(|(_, time)| *time >= since) {
         if history.troubles_in(before(time + seconds(1), AFTERMATH)).next().is_none() {
             verdict.broken(
                 "disconnect",

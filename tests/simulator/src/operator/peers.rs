@@ -97,6 +97,10 @@ pub(super) fn repair(run: &Run) -> Result<()> {
     if let Some(node) = run.plan.server_nodes().find(|node| says(*node, "empty its directory")) {
         return empty(run, node);
     }
+    // The file of a node that has moved over may still have its old `replicaof`.
+    if let Some(node) = run.plan.server_nodes().find(|node| says(*node, "This node copies")) {
+        tell(run, node, "REPLICAOF NO ONE")?;
+    }
     if listed.iter().all(|node| says(*node, "--group found")) {
         return found(run, &listed, &reports);
     }
