@@ -72,7 +72,7 @@ pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
 
 /// Like [`PLANTED_IN_GROUPS`], for `--group-peers`.
 pub const PLANTED_WITH_PEERS: &[Planted] =
-    &[("NoPreVote", Replicas, &["stability", "liveness", "recovery"], 1101)];
+    &[("NoPreVote", Replicas, &["stability", "liveness", "recovery", "disconnect"], 5572)];
 
 /// The setting in which seeds find a planted fault.
 pub fn setting_of(fault: &str) -> Setting {
