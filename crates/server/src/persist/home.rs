@@ -1,6 +1,6 @@
 //! The file `group.id`, which says that this data directory has lived in a group with `group-peers`.
 //!
-//! It has two uses. A start without the list stops, because the node would be a second primary. And a
+//! The file has two uses. A start without the list stops, because the node would be a second primary. And a
 //! membership without the file has come with a backup, so it does not keep the nodes from founding a group.
 //!
 //! Failure: a damaged file still stops such a start. The node then counts as a resident of the group of its

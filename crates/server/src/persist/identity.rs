@@ -40,7 +40,7 @@ pub(crate) struct IdentityFile {
     /// Held while the file changes. Acknowledgements do not take it.
     writing: Mutex<()>,
     state: Mutex<State>,
-    /// It changes at the same moments as this file.
+    /// The file `group.id`, which is updated at the same moments as `sync.id`.
     home: HomeFile,
 }
 
