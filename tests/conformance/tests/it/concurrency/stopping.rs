@@ -51,20 +51,36 @@ fn endless_reads(client: &mut Client) -> Vec<Vec<String>> {
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn a_waiting_query_goes_on_when_a_script_becomes_slow() {
+    // If SWAPDB happens to wait for a quick command first, its ticket becomes urgent. The script
+    // then rightly waits for it, and so never becomes slow.
+    let (_server, mut client, _others) =
+        (0..10).find_map(|_| script_beside_a_waiting_query()).expect("the script never began");
+
+    assert_eq!(line::show(&client.reply()), "[(int) 200]");
+}
+
+/// Makes a query wait for SWAPDB, which waits for an endless read, and then starts an endless script.
+/// Returns the server, the query's client and the others; `None` if the script has to wait too.
+fn script_beside_a_waiting_query() -> Option<(Server, Client, [Client; 3])> {
     let server = Server::ochre(&["--busy-reply-threshold", "600000"]);
-    let [client, admin, script] = &mut [(); 3].map(|()| server.client());
-    let reads = endless_reads(client);
+    let [mut client, mut admin, mut script, mut observer] = [(); 4].map(|()| server.client());
+    let reads = endless_reads(&mut client);
     let moment = Duration::from_millis(50);
 
-    let _reader = begin(&server, &reads[3]);
+    let reader = begin(&server, &reads[3]);
     admin.send(&["SWAPDB", "1", "2"]);
     eventually("a query yields to SWAPDB", || {
         client.send(&["FT.SEARCH", "i", "*", "LIMIT", "0", "0"]);
         client.reply_within(moment).unwrap().is_none()
     });
 
+    let own_line = format!("CLIENT LIST ID {}", script.integer("CLIENT ID"));
+    let has_begun = || server.log().contains("it has begun");
     script.send(&["EVAL", ENDLESS, "1", "other"]);
-    assert_eq!(line::show(&client.reply()), "[(int) 200]");
+    eventually("the script begins or waits", || {
+        has_begun() || observer.shown(&own_line).contains("wait=admission")
+    });
+    has_begun().then_some((server, client, [reader, admin, script]))
 }
 
 #[test]
