@@ -300,7 +300,10 @@ impl Loan {
         let mut state = pool.state.lock();
 
         loop {
-            let room = measure(state.needed(self, request).saturating_add(reserved));
+            // A buffer that has just doubled is only half resident, and the allocator's free pages
+            // hide the other half from the measurement. So they are returned that much earlier.
+            let needed = state.needed(self, request);
+            let room = measure(needed.saturating_add(needed / 2).saturating_add(reserved));
             let may_deadlock = match state.decide(self, request, room.saturating_sub(reserved)) {
                 Verdict::Grant => return Ok(()),
                 Verdict::Deny(Denial::Exhausted) => return Err(Denial::Exhausted),

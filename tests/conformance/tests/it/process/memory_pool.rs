@@ -283,6 +283,24 @@ fn no_command_can_exhaust_the_process() {
     assert_peak_below(&server, LIMIT);
 }
 
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_buffer_that_doubles_stays_within_the_limit_beside_free_pages() {
+    let server = container(&[]);
+    let client = &mut server.client();
+    client.cmd(&["JSON.SET", "json", "$", &format!("[\"{}\"]", "x".repeat(1 << 20))]);
+    let copies = format!("$[0{}]", ",0".repeat(2000));
+
+    // The allocator keeps the pages of the list for some seconds.
+    for items in (6000..20_000).step_by(1000) {
+        client.line("MEMORY PURGE");
+        fill_list(client, items);
+        client.line("DEL q");
+        assert!(lacks_memory(&client.cmd(&["JSON.GET", "json", &copies])));
+    }
+    assert_peak_below(&server, LIMIT);
+}
+
 /// Starts a server whose vectors fit into `maxmemory`, but whose indexes will not.
 fn server_with_vectors(policy: &str) -> Server {
     let server = container(&["--maxmemory", "40mb", "--maxmemory-policy", policy]);
