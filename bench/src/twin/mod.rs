@@ -57,7 +57,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         comparisons.extend(comparison);
     }
 
-    report::write(options, &redis, &comparisons)?;
+    // The repetition of one seed must not replace the page of a whole run.
+    if options.seed_count > 1 {
+        report::write(options, &redis, &comparisons)?;
+    }
     let failed = Vec::from_iter(comparisons.iter().filter(|it| !it.failures().is_empty()));
     for comparison in &failed {
         println!("FAILED {}: {}", comparison.job, comparison.failures_as_text());
