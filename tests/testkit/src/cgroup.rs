@@ -5,6 +5,10 @@
 //! only to the children of a group without processes, so there the parent is the nearest group,
 //! from the own one upwards, that passes the controller on. A group has no swap.
 //!
+//! A container also has a CPU weight, so that it gets its share of busy cores however many threads
+//! its neighbours have. With version 1, that takes a second group, in the hierarchy `cpu`. With
+//! version 2, a group has a weight if its parent passes that controller on.
+//!
 //! Making a group needs root. Dropping it kills the processes that are left in it, and removes it.
 //!
 //! Sources: cgroups(7), and `cgroup-v1/memory.rst` and `cgroup-v2.rst` in the kernel's guide.
@@ -32,6 +36,10 @@ pub struct ControlGroup {
     files: Files,
     /// The path of `cgroup.procs`.
     members: String,
+    /// The group in the hierarchy `cpu` of version 1, if there is one.
+    cpu_dir: Option<PathBuf>,
+    /// A shell script that joins the groups, and then execs its arguments.
+    join: String,
 }
 
 impl ControlGroup {
@@ -43,23 +51,20 @@ impl ControlGroup {
 
     /// Like `new`, but returns the error.
     pub fn try_new(limit_bytes: u64) -> io::Result<Self> {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let mount = Path::new("/sys/fs/cgroup");
         let own_groups = fs::read_to_string("/proc/self/cgroup")?;
-        let parent = Files::of_parent(Path::new("/sys/fs/cgroup"), &own_groups)?;
+        let parent = Files::of_parent(mount, &own_groups)?;
 
-        // A killed run with the same process ID may have left its groups.
-        let dir = loop {
-            let count = COUNT.fetch_add(1, Ordering::Relaxed);
-            let dir = parent.dir.join(format!("ochre-test-{}-{count}", std::process::id()));
-            match fs::create_dir(&dir) {
-                Ok(()) => break dir,
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(error),
-            }
-        };
-
+        let dir = make_child(&parent.dir)?;
         let members = dir.join("cgroup.procs").display().to_string();
-        let group = Self { files: Files { dir, names: parent.names }, members };
+        let join = r#"echo $$ > "$0" && exec "$@""#.to_owned();
+        let files = Files { dir, names: parent.names };
+        let mut group = Self { files, members, cpu_dir: None, join };
+
+        if let Some(parent) = own_group_in(mount, "cpu", &own_groups) {
+            let dir = group.cpu_dir.insert(make_child(&parent)?);
+            group.join = format!("echo $$ > '{}/cgroup.procs' && {}", dir.display(), group.join);
+        }
         group.files.forbid_swap()?;
         group.files.set_limit(limit_bytes)?;
         Ok(group)
@@ -78,7 +83,7 @@ impl ControlGroup {
     /// A wrapper command that joins this group and then execs its arguments, as
     /// [`TempDir::run_behind`](crate::TempDir::run_behind) takes it.
     pub fn prefix(&self) -> [&str; 4] {
-        ["sh", "-c", r#"echo $$ > "$0" && exec "$@""#, &self.members]
+        ["sh", "-c", &self.join, &self.members]
     }
 
     /// Changes the limit. Panics on failure.
@@ -137,10 +142,41 @@ impl ControlGroup {
 
 impl Drop for ControlGroup {
     fn drop(&mut self) {
-        if let Err(error) = self.kill_all().and_then(|()| fs::remove_dir(&self.files.dir)) {
+        let mut dirs = std::iter::once(&self.files.dir).chain(&self.cpu_dir);
+        if let Err(error) = self.kill_all().and_then(|()| dirs.try_for_each(fs::remove_dir)) {
             eprintln!("cannot remove the control group {}: {error}", self.files.dir.display());
         }
     }
+}
+
+/// Makes a new group below `parent`, and returns its directory.
+fn make_child(parent: &Path) -> io::Result<PathBuf> {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+
+    // A killed run with the same process ID may have left its groups.
+    loop {
+        let count = COUNT.fetch_add(1, Ordering::Relaxed);
+        let dir = parent.join(format!("ochre-test-{}-{count}", std::process::id()));
+        match fs::create_dir(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            made => return made.map(|()| dir),
+        }
+    }
+}
+
+/// The directory of this process's group for a controller of version 1. `own_groups` is the text of
+/// `/proc/self/cgroup`.
+///
+/// A container may have its own group mounted as the root, while that text names the path on
+/// the host. So a directory that does not exist stands for its parent.
+fn own_group_in(mount: &Path, controller: &str, own_groups: &str) -> Option<PathBuf> {
+    let own = own_groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        controllers.split(',').any(|name| name == controller).then_some(path)
+    })?;
+
+    let ancestors = Path::new(own.trim_start_matches('/')).ancestors();
+    ancestors.map(|path| mount.join(controller).join(path)).find(|dir| dir.is_dir())
 }
 
 /// The names that differ between the two versions of control groups.
@@ -181,27 +217,18 @@ struct Files {
 
 impl Files {
     /// Finds the parent for new groups. `own_groups` is the text of `/proc/self/cgroup`.
-    ///
-    /// A container may have its own group mounted as the root, while that text names the path on
-    /// the host. So a directory that does not exist stands for its parent.
     fn of_parent(mount: &Path, own_groups: &str) -> io::Result<Self> {
-        let path_after = |marker: &str| {
-            let path = own_groups.lines().find_map(|line| Some(line.split_once(marker)?.1))?;
-            Some(Path::new(path.trim_start_matches('/')))
-        };
+        if let Some(dir) = own_group_in(mount, "memory", own_groups) {
+            return Ok(Self { dir, names: &VERSION_1 });
+        }
+
         let passes_memory_on = |dir: &PathBuf| {
             let controllers = fs::read_to_string(dir.join("cgroup.subtree_control"));
             controllers.is_ok_and(|text| text.split_whitespace().any(|name| name == "memory"))
         };
-
-        let found = if let Some(own) = path_after(":memory:") {
-            let mut dirs = own.ancestors().map(|path| mount.join("memory").join(path));
-            dirs.find(|dir| dir.is_dir()).map(|dir| Self { dir, names: &VERSION_1 })
-        } else {
-            let own = path_after("0::").unwrap_or(Path::new(""));
-            let mut dirs = own.ancestors().map(|path| mount.join(path));
-            dirs.find(passes_memory_on).map(|dir| Self { dir, names: &VERSION_2 })
-        };
+        let own = own_groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or("");
+        let mut dirs = Path::new(own).ancestors().map(|path| mount.join(path));
+        let found = dirs.find(passes_memory_on).map(|dir| Self { dir, names: &VERSION_2 });
         found.ok_or_else(|| io::Error::other("no control group offers the memory controller"))
     }
 
