@@ -12,12 +12,14 @@
 //! LMOVEM is logged as commands that every Redis version supports. Source: documentation of Redis
 //! 7.2; of LMOVEM, Redis 8.10. Cost: O(1) for each element.
 
+use ochre_base::{pool, token};
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Group, KeySpec};
 use ochre_command::{Ctx, Key};
-use ochre_types::list::End;
+use ochre_types::limits::PageLimit;
+use ochre_types::list::{End, List, ListRef};
 use smallvec::SmallVec;
 
 use super::{
@@ -78,12 +80,13 @@ fn rpoplpush(ctx: &mut Ctx<'_>) -> Result {
 pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool> {
     let source = ctx.key(1);
     let target = ctx.key(2);
-    match ctx.data.peek(source) {
+    let copy_bytes = match ctx.data.peek(source) {
         None => return Ok(false),
-        Some(stored) => list_view(stored)?,
+        Some(stored) => bytes_at_end(list_view(stored)?, from, 1),
     };
-    // A target of the wrong type must fail before the source changes.
+    // A target of the wrong type must fail before the source changes, and so must a lack of memory.
     ctx.data.peek(target).map(list_view).transpose()?;
+    token::reserve(copy_bytes)?;
 
     let same = source.name == target.name;
     let mut element: SmallVec<[u8; 128]> = SmallVec::new();
@@ -95,7 +98,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
         });
         if same {
             // Pushing in the same edit keeps a one-element list from being deleted.
-            list.push(page, to, &element);
+            push_again(list, page, to, &element);
         }
         Ok(())
     })?;
@@ -104,15 +107,38 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     };
     if !same {
         ctx.data.edit(target, Some(new_list), |value, limits, _| {
-            list_mut(value)?.push(limits.list_page(), to, &element);
+            push_again(list_mut(value)?, limits.list_page(), to, &element);
             Ok(())
         })?;
     }
     // A move counts as one change.
     ctx.data.notify(target, Class::List, push_event(to));
     collection::changed(&mut ctx.data, source, left, 1, Class::List, pop_event(from));
-    ctx.reply.bulk(&element);
+    if element.spilled() {
+        ctx.reply.owned_bulk(element.into_vec());
+    } else {
+        ctx.reply.bulk(&element);
+    }
     Ok(true)
+}
+
+/// Pushes an element that was just popped. It needs no further memory, if the allocator reuses or
+/// returns the pages that the pop has freed.
+fn push_again(list: &mut List, page: PageLimit, to: End, element: &[u8]) {
+    pool::note_allocation(element.len());
+    list.push(page, to, element);
+}
+
+/// The bytes of the `count` elements at one end of a list, or somewhat more. A move needs as many
+/// for its one copy of them, which becomes the reply.
+fn bytes_at_end(list: ListRef<'_>, end: End, count: usize) -> usize {
+    let elements = match (list, end) {
+        // Such a list is small, and finding its last element would take a walk.
+        (ListRef::Packed(bytes), _) => return bytes.len(),
+        (_, End::Front) => list.range(0, count),
+        (_, End::Back) => list.range_rev(list.len() - 1, count),
+    };
+    elements.map(|entry| entry.text(&mut [0; 20]).len()).sum()
 }
 
 /// The options of LMOVEM.
@@ -201,19 +227,20 @@ fn lmovem(ctx: &mut Ctx<'_>) -> Result {
 pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> {
     let source = ctx.key(1);
     let target = ctx.key(2);
-    let len = match ctx.data.peek(source) {
-        None => 0,
-        Some(stored) => list_view(stored)?.len(),
-    };
-    if !several.fits(len) {
+    let list = ctx.data.peek(source).map(list_view).transpose()?;
+    let Some(list) = list.filter(|list| several.fits(list.len())) else {
         return Ok(false);
-    }
-    // A target of the wrong type must fail before the source changes.
+    };
+    let count = several.count.min(list.len());
+    let copy_bytes = bytes_at_end(list, several.from, count);
+    // A target of the wrong type must fail before the source changes, and so must a lack of memory.
     ctx.data.peek(target).map(list_view).transpose()?;
-    let block = move_block(ctx, source, target, several, several.count.min(len))?;
+    token::reserve(copy_bytes)?;
+
+    let block = move_block(ctx, source, target, several, count)?;
     ctx.reply.array(block.len());
-    for element in &block {
-        ctx.reply.bulk(element);
+    for element in block {
+        ctx.reply.owned_bulk(element);
     }
     Ok(true)
 }
@@ -240,7 +267,7 @@ fn move_block(
         several.arrange(&mut block);
         if same {
             for element in several.pushed(&block) {
-                list.push(page, several.to, element);
+                push_again(list, page, several.to, element);
             }
         }
         Ok(())
@@ -256,7 +283,7 @@ fn move_block(
             let list = list_mut(value)?;
             let page = limits.list_page();
             for element in several.pushed(&block) {
-                list.push(page, several.to, element);
+                push_again(list, page, several.to, element);
             }
             Ok(())
         })?;

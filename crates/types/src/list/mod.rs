@@ -456,6 +456,12 @@ impl List {
             capacity = 512.min(limit.bytes as usize);
             self.quick = true;
         }
+
+        // Such an element stays alone. With a gap before it, sealing its page would copy it.
+        if element.len() > limit.bytes as usize {
+            return self.pages.insert(at, Node::of_one(element));
+        }
+
         let mut node = Node::with_capacity(capacity);
         node.push(end, element, limit);
         self.pages.insert(at, node);

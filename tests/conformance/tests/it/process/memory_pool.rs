@@ -301,6 +301,28 @@ fn a_buffer_that_doubles_stays_within_the_limit_beside_free_pages() {
     assert_peak_below(&server, LIMIT);
 }
 
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_move_of_a_large_element_needs_room_for_one_copy_and_is_refused_without_it() {
+    const MOVES: [&str; 2] = ["LMOVE a b LEFT RIGHT", "LMOVEM b a RIGHT LEFT"];
+    let server = container(&[]);
+    let client = &mut server.client();
+    client.cmd(&["RPUSH", "a", &"x".repeat(60 << 20)]);
+    fill_list(client, 9000);
+
+    for command in MOVES {
+        assert_eq!(client.line(command).error(), None, "{command}");
+    }
+    assert_peak_below(&server, LIMIT);
+
+    client.line("SETRANGE ballast 60000000 x");
+    for command in ["LMOVE a b LEFT RIGHT", "LMOVEM a b LEFT RIGHT"] {
+        assert!(lacks_memory(&client.line(command)), "{command}");
+    }
+    assert_eq!([client.integer("LLEN a"), client.integer("LLEN b")], [1, 0]);
+    assert_peak_below(&server, LIMIT);
+}
+
 /// Starts a server whose vectors fit into `maxmemory`, but whose indexes will not.
 fn server_with_vectors(policy: &str) -> Server {
     let server = container(&["--maxmemory", "40mb", "--maxmemory-policy", policy]);
