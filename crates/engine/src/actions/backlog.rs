@@ -5,6 +5,8 @@
 //! not count: the uncommitted one, which back-pressure bounds, and one write of any size.
 //!
 //! With `repl-backpressure-size`, writers wait long before an asynchronous replica reaches that limit.
+//! Without it, a slow replica never delays them. But one event loop sends what all loops write, so the
+//! primary itself can be the slow one. Writers therefore wait for that loop while the replica's socket has room.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -21,6 +23,8 @@ use crate::state::replicas::NO_LIMIT;
 const PIN: u64 = u64::MAX / 2;
 /// The log that is kept for members if replicas have no limit, in bytes.
 const RETAINED_MAX: u64 = 256 << 20;
+/// The least log by which writers may be ahead of the loop that sends it, in bytes.
+const UNSENT_MIN: u64 = 4 << 20;
 
 /// The bytes by which a replica may lag; `None` for any number. The backlog costs nothing extra.
 fn limit(settings: &Settings) -> Option<u64> {
@@ -51,29 +55,45 @@ pub fn is_too_far_behind(
     limit(settings).is_some_and(|limit| end.saturating_sub(offset) > limit)
 }
 
+/// The unsent log from which writers wait for a replica, in bytes; `None` if they do not wait for it.
+fn unsent_max(settings: &Settings, stalled_ms: Option<i64>) -> Option<u64> {
+    match (settings.backpressure_bytes, stalled_ms) {
+        (0, None) => limit(settings).map(|limit| (limit / 8).max(UNSENT_MIN)),
+        (0, Some(_)) => None,
+        (_, Some(stalled_ms)) if stalled_ms >= settings.sync_timeout_ms => None,
+        (bytes, _) => Some(bytes),
+    }
+}
+
 /// Moves the offset beyond which writers wait for a replica, after `sent_bytes` have left for it.
-/// `stalled_ms` is the time for which it has made no progress on waiting data.
+/// `stalled_ms` is the time for which it has made no progress; `None` while its socket has room.
 pub fn update_write_limit(
     engine: &Engine,
     settings: &Settings,
     state: &ReplicaState,
     sent_bytes: u64,
-    stalled_ms: i64,
+    stalled_ms: Option<i64>,
 ) {
     let replica = &state.replica;
-    let is_stalled = stalled_ms >= settings.sync_timeout_ms;
-    let slows_writers = settings.backpressure_bytes > 0
-        && !is_stalled
-        && replica.has_applied(0)
-        && !(engine.group.is_on() && replica.group_link.is_some());
-
-    // A replica can be far behind after a snapshot or a stall. Writers then get half of its speed.
+    let counts = replica.has_applied(0) && !(engine.group.is_on() && replica.group_link.is_some());
     let old = replica.write_limit.load(Relaxed);
-    let usual = state.offset.saturating_add(settings.backpressure_bytes);
-    let new = match old {
-        _ if !slows_writers => NO_LIMIT,
-        NO_LIMIT => usual.max(engine.log.end()),
-        _ => usual.max((old + sent_bytes / 2).min(engine.log.end() + settings.backpressure_bytes)),
+    let end = engine.log.end();
+
+    let new = match unsent_max(settings, stalled_ms).filter(|_| counts) {
+        None => NO_LIMIT,
+        Some(most) => {
+            let usual = state.offset.saturating_add(most);
+            if old == NO_LIMIT {
+                usual.max(end)
+            } else if (end.saturating_add(most / 2)..=usual).contains(&old) {
+                // No writer is near the limit, and each change is a write to what all loops read.
+                old
+            } else {
+                // A replica can be far behind after a snapshot or a stall. Writers then get half of
+                // its speed.
+                usual.max((old + sent_bytes / 2).min(end.saturating_add(most)))
+            }
+        }
     };
 
     if new == old {
@@ -84,7 +104,8 @@ pub fn update_write_limit(
     engine.replicas.update_write_limit();
     group::wake_loops(engine, group::Wake::Waiting);
 
-    if is_stalled {
+    let is_stalled = stalled_ms.is_some_and(|it| it >= settings.sync_timeout_ms);
+    if is_stalled && settings.backpressure_bytes > 0 {
         let port = replica.port.load(Relaxed);
         engine.host.log(&format!(
             "Replica {}:{port} has made no progress for sync-timeout. Writers no longer wait for it \

@@ -57,7 +57,7 @@ pub struct Replica {
     pub has_aof: AtomicBool,
     /// The replica has said that it lacks a write, so it will never catch up.
     pub has_diverged: AtomicBool,
-    /// The log offset beyond which writers wait for this replica (`repl-backpressure-size`).
+    /// The log offset beyond which writers wait for this replica: see [`crate::actions::backlog`].
     pub(crate) write_limit: AtomicU64,
     /// The replica takes CLUSTER FAILOVER from the stream, as Valkey 9 and Ochre do.
     pub supports_failover: bool,

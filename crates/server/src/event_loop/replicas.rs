@@ -185,8 +185,7 @@ impl EventLoop {
         let Some(state) = &connection.session.replica else { return };
 
         let sent_bytes = state.offset.saturating_sub(before);
-        let stalled_ms =
-            if connection.stuck { self.worker.now.steady_ms - state.took_ms } else { 0 };
+        let stalled_ms = connection.stuck.then(|| self.worker.now.steady_ms - state.took_ms);
         let settings = &self.worker.runtime.settings;
         backlog::update_write_limit(self.engine, settings, state, sent_bytes, stalled_ms);
     }

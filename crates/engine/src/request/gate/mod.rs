@@ -23,6 +23,7 @@ use ochre_keyspace::admission::{Obstacle, Refusal};
 use crate::actions::acl;
 use crate::actions::restart::is_yielding;
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::state::clients::FLAG_UNPROVEN;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
@@ -89,7 +90,7 @@ const RULES: &[Rule] = &[
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.pauses_any()),
     rule(checks::paused,            CLIENT | STREAM,        is_paused),
     rule(checks::behind_script,     CLIENT,                 |cx| cx.engine.scripts.has_slow()),
-    rule(sync::back_pressure,       CLIENT,                 |cx| cx.worker.is_in_group() || cx.runtime().settings.backpressure_bytes > 0),
+    rule(sync::back_pressure,       CLIENT,                 may_wait_for_replicas),
     rule(sync::majority,            CLIENT,                 |cx| cx.worker.is_in_group()),
 ];
 
@@ -109,6 +110,15 @@ fn may_lack_primary(cx: &Context<'_>) -> bool {
     cx.worker.follows
         || is_yielding(engine, cx.worker.now.steady_ms)
         || !(cx.worker.is_in_group() || is_followed)
+}
+
+/// Whether the rule `back_pressure` applies. Without a setting, a batch that has begun within the
+/// limit may pass it, so that its commands need not look at the log.
+fn may_wait_for_replicas(cx: &Context<'_>) -> bool {
+    let Engine { replicas, log, .. } = cx.engine;
+    cx.worker.is_in_group()
+        || cx.runtime().settings.backpressure_bytes > 0
+        || (replicas.count() > 0 && log.end() > replicas.write_limit.load(Ordering::Relaxed))
 }
 
 fn is_paused(cx: &Context<'_>) -> bool {

@@ -67,7 +67,7 @@ pub(super) fn elected_role(cx: &mut Context<'_>, request: &Request<'_>) -> Verdi
 }
 
 /// Makes a writer wait while too much of the log is uncommitted, or unsent to a replica
-/// (`repl-backpressure-size`). The writer holds no lock yet.
+/// ([`crate::actions::backlog`]). The writer holds no lock yet.
 pub(super) fn back_pressure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
     let queued_at_offset = cx.session.held.queued_at_offset.take();

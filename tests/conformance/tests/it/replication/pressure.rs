@@ -189,3 +189,41 @@ fn a_replica_that_reads_keeps_up_with_400_pipelines() {
         assert_eq!(client.integer("CLIENT KILL TYPE replica"), 1, "{}", primary.log());
     });
 }
+
+/// The scripts of other loops log faster than the replica's loop can send.
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn writers_wait_for_the_loop_that_feeds_a_replica_but_not_for_a_full_socket() {
+    const SCRIPT: &str =
+        "local v = ('v'):rep(1e5) for i = 1, 5 do redis.call('SET', KEYS[1], v) end";
+    let loops = ["--io-threads", "4", "--io-threads-always-active", "yes"];
+    let primary =
+        ochre(&[&loops[..], &["--client-output-buffer-limit", "replica 32mb 0 0"]].concat());
+    let mut client = primary.client();
+    let mut writers = Vec::from_iter((0..64).map(|_| primary.client()));
+    let mut write = || {
+        for (key, writer) in writers.iter_mut().enumerate() {
+            writer.send(&["EVAL", SCRIPT, "1", &key.to_string()]);
+        }
+        writers.iter_mut().for_each(|writer| assert_eq!(writer.reply().error(), None));
+    };
+
+    let replica = ochre(&[]);
+    replica.client().follow(primary.port());
+    wait_until("a writer has waited", || {
+        // The replica may be too slow for some bursts, and then needs a new snapshot.
+        client.line("SET mark 1");
+        wait_until("the replica has caught up", || client.integer("WAIT 1 100") == 1);
+        write();
+        client.stat("backpressure_waits") > 0
+    });
+
+    wait_until("the replica has caught up", || client.integer("WAIT 1 100") == 1);
+    replica.signal("-STOP");
+    let cut_before = client.stat("client_output_buffer_limit_disconnections");
+    wait_until("the writers have outrun the stopped replica", || {
+        write();
+        client.stat("client_output_buffer_limit_disconnections") > cut_before
+    });
+    replica.signal("-CONT");
+}
