@@ -421,7 +421,8 @@ fn swap(
 /// its group needs more than the data at `position`.
 fn discard_data(sync: &FullSync<'_, '_, '_>, position: &Position) -> Result<Replacing, LinkError> {
     let engine = sync.context.engine;
-    if engine.shutdown.is_final() {
+    // A shutdown does not wait for a load, and could then save neither the old data nor the new.
+    if engine.shutdown.has_begun() {
         return Err(LinkError::Obsolete);
     }
     let offset = if let Point::Logged(offset) = position.lineage.current.end { offset } else { 0 };

@@ -1,7 +1,7 @@
 //! SHUTDOWN and signals with replicas that lag behind: `shutdown-timeout`, NOW, ABORT; and other
 //! conditions that delay shutdown.
 //!
-//! The replica is a bare connection, which acknowledges when the test says so.
+//! In most tests the replica is a bare connection, which acknowledges when the test says so.
 
 use std::time::Duration;
 
@@ -190,4 +190,31 @@ fn the_server_does_not_exit_before_its_first_aof_is_written() {
     client.send(&["SHUTDOWN", "NOSAVE", "FORCE"]);
     assert_eq!(server.await_exit(), Some(0));
     assert!(server.log().contains("Writing initial AOF, can't exit."));
+}
+
+/// The replica's shutdown waits for a replica of its own, and a snapshot arrives meanwhile.
+#[test]
+fn a_replica_that_shuts_down_keeps_its_data_in_place_of_a_new_snapshot() {
+    simulate!();
+    let primary = ochre(&[]);
+    let mut replica = ochre(&["--save", "3600 1", "--shutdown-timeout", "5"]);
+    let last = ochre(&[]);
+    let [mut ours, mut theirs] = [primary.client(), replica.client()];
+    for (client, source) in [(&mut theirs, &primary), (&mut last.client(), &replica)] {
+        client.follow(source.port());
+        client.await_link();
+    }
+
+    last.client().send(&["DEBUG", "SLEEP", "1000"]);
+    ours.line("SET kept 1");
+    assert_eq!(ours.integer("WAIT 1 0"), 1);
+    theirs.line("CONFIG SET key-load-delay 10000000");
+    replica.signal("-TERM");
+    wait_until("it waits", || replica.log().contains("Waiting for replicas"));
+
+    ours.line("DEBUG CHANGE-REPL-ID");
+    ours.line("CLIENT KILL TYPE replica");
+    assert_eq!(replica.await_exit(), Some(0));
+    assert!(ours.stat("sync_full") > 1);
+    assert!(replica.log().contains("Saving the final RDB snapshot"));
 }
