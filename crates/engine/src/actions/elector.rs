@@ -36,8 +36,7 @@ const OWN_WORDS: &[&str] = &[
 /// Runs the election timer. `stuck` describes an event loop that has stopped turning, if one has.
 pub fn tick(engine: &Engine, stuck: Option<String>) {
     // The primary comes before the lineage, so a node that has just left its primary shows all its data.
-    let primary = engine.primary_link.primary().filter(|primary| !primary.is_unknown());
-    let primary = primary.map(|Primary { host, port }| Address { host, port });
+    let primary = known_primary(engine);
 
     let applied = |replica: &Replica| {
         let offset = replica.has_applied(0).then(|| replica.acknowledged.load(Relaxed));
@@ -62,6 +61,12 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
         digests: digests(engine),
     };
     group::with(engine, |machine| machine.tick_elector(vitals));
+}
+
+/// The server that this one follows, if it knows one.
+fn known_primary(engine: &Engine) -> Option<Address> {
+    let primary = engine.primary_link.primary().filter(|primary| !primary.is_unknown());
+    primary.map(|Primary { host, port }| Address { host, port })
 }
 
 /// Whether the server is known to have neither keys nor functions. A leader's data does not matter to the
@@ -112,7 +117,10 @@ fn shared_directives(config: &Config) -> Vec<u8> {
 /// Changes the server's role, if the elector asks for that. Waits for the commands that run.
 pub fn change_role(engine: &'static Engine) {
     let role = engine.failover.change_role();
-    let Some(change) = group::with(engine, |machine| machine.take_role_change()) else { return };
+    // The target of a FAILOVER is not followed until that has ended.
+    let primary = known_primary(engine).filter(|_| !engine.failover.is_on());
+    let change = group::with(engine, |machine| machine.take_role_change(primary.as_ref()));
+    let Some(change) = change else { return };
 
     match change {
         RoleChange::Stand => {

@@ -185,8 +185,10 @@ impl Machine {
     }
 
     /// The change of the server's role that is due now, if any. The caller must carry it out.
-    pub fn take_role_change(&mut self) -> Option<RoleChange> {
+    /// `primary` is the server that it follows now.
+    pub fn take_role_change(&mut self, primary: Option<&Address>) -> Option<RoleChange> {
         let change = self.role_change()?;
+        let joined = self.elector.joins;
         match &change {
             RoleChange::Stand => {
                 self.elector.founds = self.elector.founds.or_else(|| self.own_founding());
@@ -207,10 +209,16 @@ impl Machine {
         }
 
         // The vitals name the old primary until the next tick.
-        if let (RoleChange::Follow(primary), Some(vitals)) = (&change, &mut self.elector.vitals) {
-            vitals.primary.clone_from(primary);
+        if let (RoleChange::Follow(leader), Some(vitals)) = (&change, &mut self.elector.vitals) {
+            vitals.primary.clone_from(leader);
         }
-        Some(change)
+
+        // A tick may have brought vitals from before the last change. Following the same leader again
+        // would only cut the link and the relayed clients, unless it needs another handshake.
+        let is_done = matches!(self.role, Role::Follower)
+            && matches!(&change, RoleChange::Follow(Some(leader)) if primary == Some(leader))
+            && self.elector.joins.is_none_or(|group| joined == Some(group));
+        (!is_done).then_some(change)
     }
 
     fn role_change(&self) -> Option<RoleChange> {
