@@ -1,6 +1,8 @@
 //! The operator's work on a group with `group-peers`: the steps of `ochre-cli --group`, and the repairs that
 //! the nodes ask for.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 use ochre_base::trace::Trace;
 use ochre_os::process::SIGKILL;
@@ -116,6 +118,11 @@ pub(super) fn repair(run: &Run) -> Result<()> {
     let is_member = |id| leader.lines().any(|it| it.starts_with("sync_node") && it.contains(id));
     ensure!(!id.is_some_and(is_member), "node {unlisted:?} is still a member");
 
+    // No founding covers an unlisted node, so it may be left with the data of an earlier group.
+    if let Some(node) = unlisted.filter(|node| says(*node, "No entry of group-peers")) {
+        return empty(run, node);
+    }
+
     let history = run.world.history();
     let foundings =
         history.lives.iter().flat_map(|life| life.events(is!(Trace::GroupFounded { .. })));
@@ -128,13 +135,17 @@ pub(super) fn repair(run: &Run) -> Result<()> {
     Ok(())
 }
 
-/// Empties the directory of a node that has data of an earlier group.
+/// Empties the directory of a node that has data of an earlier group, or a damaged file that may have.
 fn empty(run: &Run, node: NodeId) -> Result<()> {
     let history = run.world.history();
     let founds: Filter = is!(Trace::GroupFounded { .. } | Trace::GroupCreated);
     let groups = history.lives.iter().flat_map(|life| life.events(founds)).count();
+    let is_damaged = history.is_damaged(node, Duration::MAX);
     drop(history);
-    ensure!(groups > 1, "node {node} does not join the only group that there has been");
+    ensure!(
+        groups > 1 || is_damaged,
+        "node {node} does not join the only group that there has been"
+    );
 
     run.world.note(format!("the operator empties the directory of node {node}"));
     run.restarts.lock()[node] = Restart::empty();
