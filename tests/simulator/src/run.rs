@@ -185,10 +185,11 @@ impl Run {
         self.world.add(&Vec::from_iter(lines.into_iter().flatten()).join("\n"));
     }
 
-    /// The line of a server's file with its `group-peers`, if it has any.
+    /// The lines of a server's file that `ochre-cli --group create` writes, if it has a list. A
+    /// sentinel may have had the file rewritten while `min-sync-replicas` was 0.
     pub(crate) fn list_line(&self, node: NodeId) -> Option<String> {
         let list = self.lists.lock().given.get(node)?.clone()?;
-        Some(format!("group-peers {list}"))
+        Some(format!("group-peers {list}\nmin-sync-replicas {}", self.plan.sync_replicas))
     }
 
     fn start_heavy_load(&'static self, dice: &mut Dice) -> Vec<JoinHandle> {

@@ -119,7 +119,12 @@ pub(super) fn repair(run: &Run) -> Result<()> {
     ensure!(!id.is_some_and(is_member), "node {unlisted:?} is still a member");
 
     // No founding covers an unlisted node, so it may be left with the data of an earlier group.
-    if let Some(node) = unlisted.filter(|node| says(*node, "No entry of group-peers")) {
+    let is_left = |node: &NodeId| {
+        let group = field(&reports[*node], "sync_group").filter(|it| !it.is_empty());
+        says(*node, "No entry of group-peers")
+            && group.is_some_and(|group| Some(group) != field(leader, "sync_group"))
+    };
+    if let Some(node) = unlisted.filter(is_left) {
         return empty(run, node);
     }
 
