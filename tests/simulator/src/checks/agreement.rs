@@ -110,7 +110,28 @@ fn compare(run: &Run, replica: NodeId, primary: NodeId) -> Result<()> {
     let keys = format!("{} {}", run.ask(replica, "KEYS *")?, run.ask(primary, "KEYS *")?);
     let digest = |node, key| run.ask(node, &format!("DEBUG DIGEST-VALUE {key}")).ok();
     let key = keys.split(' ').find(|key| digest(replica, *key) != digest(primary, *key));
+    if let Some(key) = key.filter(|key| has_equal_scores(run, [replica, primary], key)) {
+        // The next attempt then compares all other data.
+        run.ask(primary, &format!("DEL {key}"))?;
+    }
     bail!("node {replica} differs from its primary {primary} in {}", key.unwrap_or("database 2"))
+}
+
+/// Whether two copies of a sorted set differ only in the sign of a zero. As in Redis, only a large set
+/// keeps that sign, and a set that has shrunk becomes a small one when it is loaded.
+fn has_equal_scores(run: &Run, nodes: [NodeId; 2], key: &str) -> bool {
+    let ask = |command: &str| nodes.map(|node| run.ask(node, command).ok());
+    let [one, other] = ask(&format!("ZRANGE {key} 0 -1 WITHSCORES"));
+    let is_equal = |command: String| matches!(ask(&command), [Some(a), Some(b)] if a == b);
+    let unsigned = |text: &Option<String>| {
+        let words = text.iter().flat_map(|it| it.split(' '));
+        Vec::from_iter(words.map(|word| if word == "-0" { "0" } else { word }.to_owned()))
+    };
+
+    one != other
+        && unsigned(&one) == unsigned(&other)
+        && is_equal(format!("ZRANGE {key} 0 -1"))
+        && is_equal(format!("PEXPIRETIME {key}"))
 }
 
 fn has_only_own_keys(run: &Run, node: NodeId) -> Result<()> {
