@@ -249,16 +249,25 @@ fn slow_stream() -> Vec<u8> {
     })
 }
 
-/// Returns while a window of [`slow_stream`] runs: some of its writes are done, and none is logged.
+/// Returns while a window of [`slow_stream`] runs: more of its writes are done than logged.
 fn enter_slow_window(replica: &mut Replica<'_>) {
     const FIRST: &[u8] = b"*3\r\n$11\r\nSUNIONSTORE\r\n$6\r\ncopy:0\r\n";
     let start = replica.stream.windows(FIRST.len()).position(|it| it == FIRST).unwrap();
     replica.apply_up_to(start);
 
-    let before = replica.client.info("keyspace", "db0");
+    let keys = |client: &mut Client| -> usize {
+        let line = client.info("keyspace", "db0");
+        line.split(['=', ',']).nth(1).and_then(|count| count.parse().ok()).expect(&line)
+    };
+    let before = keys(&mut replica.client);
     replica.send_up_to(replica.stream.len());
-    wait_until("the window has begun", || replica.client.info("keyspace", "db0") != before);
-    assert_eq!(replica.client.repl_offset(), start, "the window has ended");
+
+    // The first window may be a short one.
+    wait_until("a window runs", || {
+        let done = keys(&mut replica.client) - before;
+        let logged = &replica.stream[start..replica.client.repl_offset()];
+        done > logged.windows(b"copy:".len()).filter(|it| it == b"copy:").count()
+    });
 }
 
 #[test]
