@@ -12,6 +12,9 @@
 //! 3. Any other command preempts those, and waits for their memory.
 //! 4. A command is refused only if the others cannot free enough.
 //!
+//! Large replies return their memory as they are sent ([`Unsent`]). So a command that would fit without
+//! them waits for them too, for at most [`TIMEOUT`]. It does not wait for clients that have stopped reading.
+//!
 //! A waiting command may hold a lock that another borrower needs. So a wait ends when the pool has not
 //! changed for [`TIMEOUT`], and that command does not wait again. The exception is a command on
 //! detached keys that waits for a writer: a writer has all its keys already.
@@ -19,7 +22,7 @@
 //! Lock: the pool's mutex is a leaf.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{LazyLock, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -36,6 +39,10 @@ const RESERVED_STEPS: usize = 8;
 const WRITE_STEPS: usize = 8;
 /// The longest wait for a pool that does not change.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
+/// The time without a change of the unsent replies after which their clients count as not reading.
+const STALL: Duration = Duration::from_millis(250);
+/// The time between two looks at the unsent replies. Sending wakes nobody, because it must stay cheap.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Returns the bytes that the process can still allocate. If they are fewer than `wanted`, it first
 /// returns the allocator's free pages to the system.
@@ -44,6 +51,8 @@ pub type Measure = fn(wanted: usize) -> usize;
 static MEASURE: OnceLock<Measure> = OnceLock::new();
 static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static IS_SHORT: Local<AtomicBool> = Local::new(AtomicBool::new(false));
+/// Bytes of all [`Unsent`] values.
+static UNSENT: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 static POOL: Local<LazyLock<Pool>> = Local::new(LazyLock::new(Pool::default));
 
 thread_local! {
@@ -138,6 +147,27 @@ pub fn wake_after_shortage(waker: Waker) -> bool {
     is_short
 }
 
+/// Bytes of a connection's large replies, which a command can have once they are sent.
+#[derive(Debug, Default)]
+pub struct Unsent(usize);
+
+impl Unsent {
+    /// Sets the number of bytes.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if bytes != self.0 {
+            UNSENT.get().fetch_add(bytes as i64 - self.0 as i64, Relaxed);
+            self.0 = bytes;
+        }
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 /// The reason why a command does not get its memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denial {
@@ -184,6 +214,8 @@ struct State {
     /// Number of loans begun, extended or ended. It also gives each loan its ID.
     changes: u64,
     wakers: Vec<Waker>,
+    /// The bytes of unsent replies at the last look, and the monotonic time since which they are known.
+    unsent: (usize, Duration),
 }
 
 #[derive(Debug)]
@@ -193,6 +225,8 @@ struct Borrower {
     request: Request,
     is_preempted: bool,
     has_timed_out: bool,
+    /// The monotonic time at which the command first waited for unsent replies.
+    awaits_replies_since: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,8 +240,13 @@ impl State {
     fn begin(&mut self) -> Loan {
         self.changes += 1;
         let loan = Loan(self.changes);
-        let request = Request::default();
-        self.borrowers.push(Borrower { loan, request, is_preempted: false, has_timed_out: false });
+        self.borrowers.push(Borrower {
+            loan,
+            request: Request::default(),
+            is_preempted: false,
+            has_timed_out: false,
+            awaits_replies_since: None,
+        });
         loan
     }
 
@@ -222,6 +261,20 @@ impl State {
     /// The free bytes that a request needs. Other borrowers may not have used their grants yet.
     fn needed(&self, loan: Loan, request: Request) -> usize {
         request.wanted.saturating_add(self.others(loan).map(|it| it.wanted).sum())
+    }
+
+    /// Whether a command that lacks `missing` bytes should wait for the `unsent` bytes of replies.
+    fn awaits_replies(&mut self, loan: Loan, missing: usize, unsent: usize, now: Duration) -> bool {
+        if unsent != self.unsent.0 {
+            self.unsent = (unsent, now);
+        }
+        let lent: usize = self.others(loan).map(Request::total).sum();
+        if unsent == 0 || missing > unsent.saturating_add(lent) || now >= self.unsent.1 + STALL {
+            return false;
+        }
+
+        let index = self.index_of(loan);
+        now < *self.borrowers[index].awaits_replies_since.get_or_insert(now) + TIMEOUT
     }
 
     /// Decides a request when `free` bytes can be lent, and records the result.
@@ -306,7 +359,17 @@ impl Loan {
             let room = measure(needed.saturating_add(needed / 2).saturating_add(reserved));
             let may_deadlock = match state.decide(self, request, room.saturating_sub(reserved)) {
                 Verdict::Grant => return Ok(()),
-                Verdict::Deny(Denial::Exhausted) => return Err(Denial::Exhausted),
+                Verdict::Deny(Denial::Exhausted) => {
+                    let missing = request.wanted.saturating_add(reserved).saturating_sub(room);
+                    let unsent = UNSENT.get().load(Relaxed).max(0) as usize;
+                    if !state.awaits_replies(self, missing, unsent, ochre_os::time::monotonic()) {
+                        return Err(Denial::Exhausted);
+                    }
+
+                    IS_SHORT.get().store(true, Relaxed);
+                    pool.repaid.wait_for(&mut state, POLL_INTERVAL);
+                    continue;
+                }
                 Verdict::Deny(Denial::Preempted) => {
                     IS_SHORT.get().store(true, Relaxed);
                     return Err(Denial::Preempted);
@@ -429,6 +492,21 @@ mod tests {
             }));
             run_all(commands, rng);
         }
+    }
+
+    #[test]
+    fn a_command_waits_only_for_replies_that_would_suffice_and_are_leaving() {
+        let mut state = State::default();
+        let loan = state.begin();
+        let at = Duration::from_millis;
+        assert!(!state.awaits_replies(loan, 501, 500, at(0)));
+        assert!(state.awaits_replies(loan, 100, 500, at(0)));
+        assert!(!state.awaits_replies(loan, 100, 500, STALL));
+
+        let later = state.begin();
+        assert!(!state.awaits_replies(later, 100, 500, at(1000)), "the stall is known");
+        assert!(state.awaits_replies(later, 100, 499, at(1000)));
+        assert!(!state.awaits_replies(later, 100, 498, at(1000) + TIMEOUT), "a slow reader");
     }
 
     #[test]

@@ -148,6 +148,33 @@ fn late_readers_of_a_full_cache_get_all_replies_and_evict_nothing() {
     assert_peak_below(&server, CONTAINER);
 }
 
+/// Only one such reply fits beside the cache. The stopped server meets all requests in one iteration.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_large_reply_waits_for_those_that_are_being_sent() {
+    let Some((server, mut client)) = full_cache_with(&["--io-threads", "1"]) else { return };
+    (0..11).for_each(|_| drop(client.cmd(&["RPUSH", "q", &"x".repeat(1_000_000)])));
+
+    let read = "LRANGE q 0 -1\r\n";
+    let after_a_write = "MULTI\r\nINCR n\r\nLRANGE q 0 -1\r\nEXEC\r\n";
+    for (request, replies) in [(read, 1), (after_a_write, 4)] {
+        let mut readers = [(); 8].map(|()| server.client());
+        server.signal("-STOP");
+        readers.iter_mut().for_each(|reader| reader.send_raw(request.as_bytes()));
+        server.signal("-CONT");
+
+        std::thread::scope(|scope| {
+            for reader in &mut readers {
+                scope.spawn(move || {
+                    let last = (0..replies).map(|_| reader.reply()).last().unwrap();
+                    assert_eq!(last.error(), None);
+                });
+            }
+        });
+    }
+    assert_peak_below(&server, CONTAINER);
+}
+
 /// Such a client would hang if the server stopped reading while it waits for the client to read.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
