@@ -136,6 +136,11 @@ impl StreamBuffer {
         Self { budget, position, chunks: VecDeque::new(), len: 0, size: Uncounted::default() }
     }
 
+    /// Creates a buffer for the stream alone, which has no frames. A replica that lags reads ahead into it.
+    pub fn plain(budget: Budget) -> Self {
+        Self { position: Position::Plain, ..Self::new(budget) }
+    }
+
     /// Takes the next input, and appends its bytes of the snapshot to `snapshot`.
     ///
     /// # Errors

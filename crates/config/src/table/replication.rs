@@ -76,8 +76,8 @@ pub(super) const ROWS: &[Directive] = &[
         "replica-full-sync-buffer-limit",
         bytes(0),
         "0",
-        "Maximum replication stream that a replica buffers during a full sync; 0 for the output \
-         buffer limit.",
+        "Maximum replication stream that a replica buffers during a full sync, or while it lags; \
+         0 for the output buffer limit.",
     ),
     row(
         "min-sync-replicas",

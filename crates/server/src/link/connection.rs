@@ -12,6 +12,8 @@
 //! **Keeping up.** A batch has the bytes that have arrived, up to about [`READ_SIZE`]. Further data
 //! waits in the kernel's buffer. A small batch runs on this thread, beside the loops that serve
 //! readers. A large one shows a lag, and runs on several ([`ochre_engine::request::parallel`]).
+//! If the lag lasts for [`LAG_BYTES`], the link reads ahead into a [`StreamBuffer`] too. Reading is much
+//! cheaper than applying, so a burst of the primary's loops then costs no full synchronization.
 //!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end
 //! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
@@ -28,6 +30,8 @@ use std::time::Duration;
 use ochre_base::clock::SteadyTime;
 use ochre_base::pool;
 use ochre_base::trace::{self, Trace};
+use ochre_config::Settings;
+use ochre_config::special::CLASS_REPLICA;
 use ochre_engine::actions::{failover, group, history, replication};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
@@ -41,7 +45,7 @@ use ochre_net::client::{Stream, is_silence};
 use ochre_os::sync::Mutex;
 use ochre_os::thread;
 use ochre_replication::group::{Machine, NodeId};
-use ochre_replication::interleave::StreamBuffer;
+use ochre_replication::interleave::{Budget, StreamBuffer};
 use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Event, Failure, Link, Progress, Received, ReplicaHandshake};
 
@@ -66,8 +70,19 @@ const READ_SIZE: usize = WINDOW_BYTES;
 const LARGE_READ: usize = 16 << 10;
 /// Input buffer capacity retained between batches. No more is read ahead of a load.
 const INPUT_CAPACITY: usize = 1 << 20;
+/// The bytes of large batches in a row after which the link reads ahead. That costs a further copy.
+const LAG_BYTES: usize = 4 << 20;
+/// The most reads into the buffer for each chunk that is applied from it.
+const READS_AHEAD_MAX: usize = 16;
 /// The time between two visits of the thread that attends to a connection, while nothing arrives.
 const ATTEND_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The most bytes of the stream that this replica may buffer.
+pub(super) fn buffer_limit(settings: &Settings) -> u64 {
+    let output_limit = settings.output_limits[CLASS_REPLICA].hard_bytes;
+    let limits = [settings.replica.full_sync_buffer_bytes, output_limit];
+    limits.into_iter().find(|bytes| *bytes > 0).unwrap_or(u64::MAX)
+}
 
 /// Resources of the link thread.
 pub(super) struct LinkContext {
@@ -99,8 +114,10 @@ pub(super) struct PrimaryConnection<'w> {
     out: Vec<u8>,
     /// Bytes received but not yet consumed.
     input: Vec<u8>,
-    /// The stream that comes beside a snapshot, until all of it has been applied.
+    /// The stream that comes beside a snapshot or during a lag, until all of it has been applied.
     buffer: Option<StreamBuffer>,
+    /// The bytes of the latest reads that were all large.
+    lag_bytes: usize,
     /// The error of a read ahead. It counts once the input before it has been used.
     read_error: Option<LinkError>,
     block: Box<[u8]>,
@@ -131,6 +148,7 @@ impl<'w> PrimaryConnection<'w> {
             out,
             input: Vec::new(),
             buffer: None,
+            lag_bytes: 0,
             read_error: None,
             block: vec![0; READ_SIZE].into_boxed_slice(),
             info,
@@ -292,11 +310,30 @@ impl<'w> PrimaryConnection<'w> {
             if !self.store(read)? {
                 self.check_silence()?;
             }
+            self.watch_lag(self.input.len() - before);
         }
         Ok(self.input.len() - before)
     }
 
-    /// Whether the snapshot is loaded, and a part of the stream that came beside it is left.
+    /// Begins to buffer the stream if a read of `bytes` shows that the lag lasts.
+    fn watch_lag(&mut self, bytes: usize) {
+        // A huge command takes large reads without any lag, and would then be in memory twice.
+        let is_large = bytes >= READ_SIZE / 2 && self.input.len() <= INPUT_CAPACITY;
+        self.lag_bytes =
+            if is_large && self.link.is_streaming() { self.lag_bytes + bytes } else { 0 };
+        if self.lag_bytes < LAG_BYTES {
+            return;
+        }
+        self.lag_bytes = 0;
+
+        // With back-pressure, it is the full socket that makes the primary's writers wait.
+        let settings = self.context.engine.settings();
+        if self.group_id.is_none() && settings.backpressure_bytes == 0 {
+            self.buffer.get_or_insert_with(|| StreamBuffer::plain(Budget(buffer_limit(&settings))));
+        }
+    }
+
+    /// Whether the snapshot is loaded, and the buffer has a part of the stream.
     fn has_buffered_stream(&self) -> bool {
         self.link.is_streaming() && self.buffer.as_ref().is_some_and(|buffer| buffer.bytes() > 0)
     }
@@ -308,7 +345,11 @@ impl<'w> PrimaryConnection<'w> {
         }
 
         // Otherwise the primary would hold the new writes until the whole buffer is applied.
-        self.read_ahead();
+        for _ in 0..READS_AHEAD_MAX {
+            if !self.read_ahead() {
+                break;
+            }
+        }
         let chunk = self.buffer.as_mut().and_then(StreamBuffer::pop);
         match &chunk {
             Some(chunk) => self.input.extend_from_slice(chunk),

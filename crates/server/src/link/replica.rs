@@ -21,7 +21,6 @@ use ochre_base::trace::{self, Trace};
 use ochre_base::{memory, pool};
 use ochre_config::Settings;
 use ochre_config::snapshot::DisklessLoad;
-use ochre_config::special::CLASS_REPLICA;
 use ochre_engine::actions::{failover, group, history, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LinkState, Primary};
@@ -36,7 +35,7 @@ use ochre_replication::link::{Failure, ReplicaHandshake};
 
 use super::Services;
 use super::connection::{
-    LinkContext, OwnData, PrimaryConnection, SUSPENDED_POLL_INTERVAL, TIMEOUT,
+    LinkContext, OwnData, PrimaryConnection, SUSPENDED_POLL_INTERVAL, TIMEOUT, buffer_limit,
 };
 use super::error::LinkError;
 use super::safety_copy::SafetyCopy;
@@ -352,15 +351,11 @@ impl LinkThread {
 
 /// The memory that this replica has for the stream during a full synchronization.
 fn stream_offer(settings: &Settings) -> Offer {
-    let output_limit = settings.output_limits[CLASS_REPLICA].hard_bytes;
-    let limits = [settings.replica.full_sync_buffer_bytes, output_limit];
-    let limit = limits.into_iter().find(|bytes| *bytes > 0).unwrap_or(u64::MAX);
-
     // The old data stays during the transfer. With `swapdb` it also stays during the load.
     let spare = pool::spare(0) as u64;
     let is_dropped = settings.replica.diskless_load != DisklessLoad::Swap;
     let old_data = if is_dropped { memory::counted() as u64 } else { 0 };
-    Offer { limit: limit.min(spare), room: spare.saturating_add(old_data) }
+    Offer { limit: buffer_limit(settings).min(spare), room: spare.saturating_add(old_data) }
 }
 
 fn connect(

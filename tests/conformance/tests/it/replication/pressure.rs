@@ -227,3 +227,33 @@ fn writers_wait_for_the_loop_that_feeds_a_replica_but_not_for_a_full_socket() {
     });
     replica.signal("-CONT");
 }
+
+/// Each union takes the replica much longer than it takes to read the value behind it.
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_replica_that_lags_takes_the_stream_off_its_primary() {
+    let primary = ochre(&["--repl-backlog-size", "16384"]);
+    let replica = ochre(&[]);
+    let mut ours = primary.client();
+    let mut theirs = replica.client();
+    let fill = "for i = 1, 30000 do redis.call('SADD', KEYS[1], 'm' .. i) end";
+    assert_eq!(ours.cmd(&["EVAL", fill, "1", "set"]).error(), None);
+    theirs.follow(primary.port());
+    theirs.await_link();
+    assert_eq!(ours.integer("WAIT 1 0"), 1);
+
+    replica.signal("-STOP");
+    let value = "v".repeat(200_000);
+    for _ in 0..300 {
+        ours.line("SUNIONSTORE copy set");
+        ours.cmd(&["SET", "large", &value]);
+        ours.line("INCR count");
+    }
+    replica.signal("-CONT");
+
+    wait_until("the replica holds much of the stream", || {
+        theirs.info("memory", "mem_not_counted_for_evict").parse::<u64>().unwrap() > 20 * MB
+    });
+    same(&mut ours, &mut [&mut theirs]);
+    assert_eq!(ours.stat("sync_full"), 1);
+}
