@@ -6,7 +6,8 @@
 //!
 //! With `repl-backpressure-size`, writers wait long before an asynchronous replica reaches that limit.
 //! Without it, a slow replica never delays them. But one event loop sends what all loops write, so the
-//! primary itself can be the slow one. Writers therefore wait for that loop while the replica's socket has room.
+//! primary itself can be the slow one. Writers therefore stay close to what that loop has sent.
+//! While the socket is full, they stay close to its last look instead, because the socket may have room again.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -58,8 +59,7 @@ pub fn is_too_far_behind(
 /// The unsent log from which writers wait for a replica, in bytes; `None` if they do not wait for it.
 fn unsent_max(settings: &Settings, stalled_ms: Option<i64>) -> Option<u64> {
     match (settings.backpressure_bytes, stalled_ms) {
-        (0, None) => limit(settings).map(|limit| (limit / 8).max(UNSENT_MIN)),
-        (0, Some(_)) => None,
+        (0, _) => limit(settings).map(|limit| (limit / 8).max(UNSENT_MIN)),
         (_, Some(stalled_ms)) if stalled_ms >= settings.sync_timeout_ms => None,
         (bytes, _) => Some(bytes),
     }
@@ -82,7 +82,8 @@ pub fn update_write_limit(
     let new = match unsent_max(settings, stalled_ms).filter(|_| counts) {
         None => NO_LIMIT,
         Some(most) => {
-            let usual = state.offset.saturating_add(most);
+            let is_left_behind = stalled_ms.is_some() && settings.backpressure_bytes == 0;
+            let usual = if is_left_behind { end } else { state.offset }.saturating_add(most);
             if old == NO_LIMIT {
                 usual.max(end)
             } else if (end.saturating_add(most / 2)..=usual).contains(&old) {
