@@ -12,8 +12,9 @@
 //! 3. Any other command preempts those, and waits for their memory.
 //! 4. A command is refused only if the others cannot free enough.
 //!
-//! Large replies return their memory as they are sent ([`Unsent`]). So a command that would fit without
-//! them waits for them too, for at most [`TIMEOUT`]. It does not wait for clients that have stopped reading.
+//! Memory that is not data ([`memory::uncounted`]) mostly comes back by itself: replies are sent, the log
+//! is written, a snapshot goes on. So a command that would fit without it waits while the pool grows, for
+//! at most [`TIMEOUT`]. After a wait in vain, no command waits until that memory has changed.
 //!
 //! A waiting command may hold a lock that another borrower needs. So a wait ends when the pool has not
 //! changed for [`TIMEOUT`], and that command does not wait again. The exception is a command on
@@ -22,13 +23,15 @@
 //! Lock: the pool's mutex is a leaf.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{LazyLock, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
 use ochre_os::process::Local;
 use ochre_os::sync::{Condvar, Mutex};
+
+use crate::memory;
 
 /// Bounds of a [`step`], in bytes.
 const STEP_MIN: usize = 256 << 10;
@@ -39,9 +42,9 @@ const RESERVED_STEPS: usize = 8;
 const WRITE_STEPS: usize = 8;
 /// The longest wait for a pool that does not change.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
-/// The time without a change of the unsent replies after which their clients count as not reading.
+/// The time without growth of the pool after which buffers are not expected to come back.
 const STALL: Duration = Duration::from_millis(250);
-/// The time between two looks at the unsent replies. Sending wakes nobody, because it must stay cheap.
+/// The time between two measurements in a wait for buffers. Freeing wakes nobody, because it must stay cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Returns the bytes that the process can still allocate. If they are fewer than `wanted`, it first
@@ -51,8 +54,6 @@ pub type Measure = fn(wanted: usize) -> usize;
 static MEASURE: OnceLock<Measure> = OnceLock::new();
 static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static IS_SHORT: Local<AtomicBool> = Local::new(AtomicBool::new(false));
-/// Bytes of all [`Unsent`] values.
-static UNSENT: Local<AtomicI64> = Local::new(AtomicI64::new(0));
 static POOL: Local<LazyLock<Pool>> = Local::new(LazyLock::new(Pool::default));
 
 thread_local! {
@@ -94,7 +95,7 @@ pub fn note_allocation(bytes: usize) {
 pub fn is_nearly_empty() -> bool {
     let reserved = (RESERVED_STEPS + WRITE_STEPS) * step();
     // A measurement costs system calls, and running commands will return their memory.
-    crate::memory::counted() > reserved
+    memory::counted() > reserved
         && POOL.get().state.lock().borrowers.is_empty()
         && measure(reserved) < reserved
 }
@@ -147,27 +148,6 @@ pub fn wake_after_shortage(waker: Waker) -> bool {
     is_short
 }
 
-/// Bytes of a connection's large replies, which a command can have once they are sent.
-#[derive(Debug, Default)]
-pub struct Unsent(usize);
-
-impl Unsent {
-    /// Sets the number of bytes.
-    #[inline]
-    pub fn set(&mut self, bytes: usize) {
-        if bytes != self.0 {
-            UNSENT.get().fetch_add(bytes as i64 - self.0 as i64, Relaxed);
-            self.0 = bytes;
-        }
-    }
-}
-
-impl Drop for Unsent {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
-
 /// The reason why a command does not get its memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denial {
@@ -214,8 +194,8 @@ struct State {
     /// Number of loans begun, extended or ended. It also gives each loan its ID.
     changes: u64,
     wakers: Vec<Waker>,
-    /// The bytes of unsent replies at the last look, and the monotonic time since which they are known.
-    unsent: (usize, Duration),
+    /// The bytes of the buffers for which a command has last waited in vain.
+    stalled_buffers: usize,
 }
 
 #[derive(Debug)]
@@ -225,8 +205,16 @@ struct Borrower {
     request: Request,
     is_preempted: bool,
     has_timed_out: bool,
-    /// The monotonic time at which the command first waited for unsent replies.
-    awaits_replies_since: Option<Duration>,
+    /// Set from the command's first wait for buffers on.
+    patience: Option<Patience>,
+}
+
+/// The progress of a command's waits for buffers. The times are monotonic.
+#[derive(Debug, Clone, Copy)]
+struct Patience {
+    began: Duration,
+    /// The fewest bytes that the present request has lacked, and the time at which that was new.
+    best: Option<(usize, Duration)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -245,7 +233,7 @@ impl State {
             request: Request::default(),
             is_preempted: false,
             has_timed_out: false,
-            awaits_replies_since: None,
+            patience: None,
         });
         loan
     }
@@ -263,18 +251,32 @@ impl State {
         request.wanted.saturating_add(self.others(loan).map(|it| it.wanted).sum())
     }
 
-    /// Whether a command that lacks `missing` bytes should wait for the `unsent` bytes of replies.
-    fn awaits_replies(&mut self, loan: Loan, missing: usize, unsent: usize, now: Duration) -> bool {
-        if unsent != self.unsent.0 {
-            self.unsent = (unsent, now);
-        }
+    /// Whether a command that lacks `missing` bytes should wait for some of the bytes of `buffers`.
+    fn awaits_buffers(
+        &mut self,
+        loan: Loan,
+        missing: usize,
+        buffers: usize,
+        now: Duration,
+    ) -> bool {
         let lent: usize = self.others(loan).map(Request::total).sum();
-        if unsent == 0 || missing > unsent.saturating_add(lent) || now >= self.unsent.1 + STALL {
+        if missing > buffers.saturating_add(lent)
+            || buffers.abs_diff(self.stalled_buffers) < STEP_MIN
+        {
             return false;
         }
 
         let index = self.index_of(loan);
-        now < *self.borrowers[index].awaits_replies_since.get_or_insert(now) + TIMEOUT
+        let patience =
+            self.borrowers[index].patience.get_or_insert(Patience { began: now, best: None });
+        patience.best.take_if(|(least, _)| missing.saturating_add(STEP_MIN) <= *least);
+        let (_, progressed) = *patience.best.get_or_insert((missing, now));
+
+        if now >= progressed + STALL {
+            self.stalled_buffers = buffers;
+            return false;
+        }
+        now < patience.began + TIMEOUT
     }
 
     /// Decides a request when `free` bytes can be lent, and records the result.
@@ -285,8 +287,10 @@ impl State {
         let verdict = self.verdict(&self.borrowers[index], request, free);
         match verdict {
             Verdict::Grant => {
-                self.borrowers[index].request = request;
-                self.borrowers[index].is_preempted = false;
+                let borrower = &mut self.borrowers[index];
+                borrower.request = request;
+                borrower.is_preempted = false;
+                borrower.patience = borrower.patience.map(|it| Patience { best: None, ..it });
                 self.changes += 1;
             }
             Verdict::Deny(denial) => {
@@ -360,9 +364,9 @@ impl Loan {
             let may_deadlock = match state.decide(self, request, room.saturating_sub(reserved)) {
                 Verdict::Grant => return Ok(()),
                 Verdict::Deny(Denial::Exhausted) => {
-                    let missing = request.wanted.saturating_add(reserved).saturating_sub(room);
-                    let unsent = UNSENT.get().load(Relaxed).max(0) as usize;
-                    if !state.awaits_replies(self, missing, unsent, ochre_os::time::monotonic()) {
+                    let missing = needed.saturating_add(reserved).saturating_sub(room);
+                    let now = ochre_os::time::monotonic();
+                    if !state.awaits_buffers(self, missing, memory::uncounted(), now) {
                         return Err(Denial::Exhausted);
                     }
 
@@ -495,18 +499,20 @@ mod tests {
     }
 
     #[test]
-    fn a_command_waits_only_for_replies_that_would_suffice_and_are_leaving() {
+    fn a_command_waits_only_for_buffers_that_would_suffice_and_are_shrinking() {
         let mut state = State::default();
-        let loan = state.begin();
-        let at = Duration::from_millis;
-        assert!(!state.awaits_replies(loan, 501, 500, at(0)));
-        assert!(state.awaits_replies(loan, 100, 500, at(0)));
-        assert!(!state.awaits_replies(loan, 100, 500, STALL));
+        let [first, second] = [state.begin(), state.begin()];
+        let mut waits = |loan, missing_mb: usize, buffers_mb: usize, now| {
+            state.awaits_buffers(loan, missing_mb << 20, buffers_mb << 20, now)
+        };
+        assert!(!waits(first, 51, 50, Duration::ZERO));
+        assert!(waits(first, 20, 50, Duration::ZERO));
+        assert!(waits(first, 19, 49, STALL));
+        assert!(!waits(first, 19, 49, 2 * STALL));
 
-        let later = state.begin();
-        assert!(!state.awaits_replies(later, 100, 500, at(1000)), "the stall is known");
-        assert!(state.awaits_replies(later, 100, 499, at(1000)));
-        assert!(!state.awaits_replies(later, 100, 498, at(1000) + TIMEOUT), "a slow reader");
+        assert!(!waits(second, 19, 49, 2 * STALL), "the stall is known");
+        assert!(waits(second, 18, 48, 2 * STALL));
+        assert!(!waits(second, 17, 47, 2 * STALL + TIMEOUT), "the progress is too slow");
     }
 
     #[test]

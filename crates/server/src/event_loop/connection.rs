@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadySecond, SteadyTime};
 use ochre_base::memory::{self, Incoming, Uncounted, occupied};
-use ochre_base::pool::{self, Unsent};
+use ochre_base::pool;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::eviction::make_room_between_commands;
 use ochre_engine::request::batch::{Processed, process};
@@ -97,8 +97,6 @@ pub(crate) struct Connection {
     uncounted: Uncounted,
     /// The part of the input that eviction makes room for.
     incoming: Incoming,
-    /// The output that a command without memory may wait for.
-    unsent: Unsent,
 }
 
 /// The phase of a connection, which decides how the event loop treats its input.
@@ -177,7 +175,6 @@ impl Connection {
             counted: 0,
             uncounted: Uncounted::default(),
             incoming: Incoming::default(),
-            unsent: Unsent::default(),
         }
     }
 
@@ -617,8 +614,8 @@ impl Connection {
         !self.output.is_empty() || (self.socket.has_unsent() && !self.cannot_write)
     }
 
-    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`], a
-    /// large command as [`Incoming`], and large replies as [`Unsent`].
+    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`], and a
+    /// large command as [`Incoming`].
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
         let lists = self.session.memory();
@@ -630,10 +627,6 @@ impl Connection {
         let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
         let may_evict = is_trusted && self.input.has_large_command();
         self.incoming.set(if may_evict { input + awaited } else { 0 });
-
-        // Small replies would only add writes to a count that all loops share.
-        let pending = self.output.pending();
-        self.unsent.set(if pending > WRITE_AT { pending } else { 0 });
 
         // The large strings in the output are shared with the keys.
         self.uncounted.set(occupied(input) + self.output.allocated() + ranges + relay);
