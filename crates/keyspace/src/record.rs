@@ -1,8 +1,9 @@
 //! The bytes of a log record that is still being built.
 //!
 //! The record of a script or transaction can be as large as the data. So it is kept in chunks: it is
-//! never copied to grow, and each chunk is freed as soon as the log has it. A chunk ends only between
-//! two commands.
+//! never copied to grow, and the log takes its full chunks over. A chunk ends only between two commands.
+
+use std::borrow::Cow;
 
 use ochre_base::pool;
 
@@ -57,14 +58,15 @@ impl RecordBytes {
         self.full_len
     }
 
-    /// Passes each chunk to `each`, and frees the full ones. [`RecordBytes::clear`] must follow.
+    /// Passes each chunk to `each`, the full ones for good. [`RecordBytes::clear`] must follow.
     #[inline]
-    pub(crate) fn consume(&mut self, mut each: impl FnMut(&[u8])) {
+    pub(crate) fn consume(&mut self, mut each: impl FnMut(Cow<'_, [u8]>)) {
+        self.begin_command();
         for chunk in &mut self.full {
             pool::note_allocation(chunk.len());
-            each(&std::mem::take(chunk));
+            each(Cow::Owned(std::mem::take(chunk)));
         }
-        each(&self.last);
+        each(Cow::Borrowed(&self.last));
     }
 
     /// Removes all bytes.

@@ -1,5 +1,6 @@
 //! The backlog: the newest bytes of the log, in chunks. The log's mutex protects it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -60,13 +61,17 @@ impl Backlog {
         let is_transaction = effects.is_transaction();
         let mut needs_multi = is_transaction;
 
-        effects.consume(|db, bytes| {
+        let mut write = |db, bytes: Cow<'_, [u8]>| {
             self.select(db);
             if std::mem::take(&mut needs_multi) {
                 self.write(MULTI);
             }
-            self.write(bytes);
-        });
+            self.write_chunk(bytes);
+        };
+        match effects.only_db() {
+            Some(db) => effects.bytes.consume(|chunk| write(db, chunk)),
+            None => effects.consume(|db, effect| write(db, effect.into())),
+        }
         if is_transaction {
             self.write(EXEC);
         }
@@ -214,6 +219,21 @@ impl Backlog {
         }
         let mut chunk = Vec::with_capacity(self.chunk_size().max(bytes.len()));
         chunk.extend_from_slice(bytes);
+        self.push(chunk);
+    }
+
+    /// Like [`Backlog::write`], but takes a full chunk of a record over, so that it is not in memory twice.
+    pub(super) fn write_chunk(&mut self, chunk: Cow<'_, [u8]>) {
+        match chunk {
+            Cow::Borrowed(bytes) => self.write(bytes),
+            Cow::Owned(chunk) => {
+                self.end += chunk.len() as u64;
+                self.push(chunk);
+            }
+        }
+    }
+
+    fn push(&mut self, chunk: Vec<u8>) {
         self.held += occupied(chunk.capacity());
         self.chunks.push_back(chunk);
     }

@@ -1,6 +1,7 @@
 //! The effects of one command, encoded for the log.
 
 use ochre_base::log_buffer::Writer;
+use ochre_base::memory;
 use ochre_base::num::{I64_TEXT_MAX, push_header};
 
 use super::backlog::LARGE_RECORD;
@@ -157,12 +158,16 @@ impl Effects {
     /// to one database. `None` for any other record.
     #[inline]
     pub(super) fn ordinary_db(&self) -> Option<DbIndex> {
+        let is_ordinary =
+            self.changes_data && self.mark.is_none() && self.bytes() < LARGE_RECORD as usize;
+        self.only_db().filter(|_| is_ordinary)
+    }
+
+    /// The database of the effects, if they all have the same one.
+    #[inline]
+    pub(super) fn only_db(&self) -> Option<DbIndex> {
         let (&(_, db), others) = self.ends.split_first()?;
-        let is_ordinary = self.changes_data
-            && self.mark.is_none()
-            && self.bytes() < LARGE_RECORD as usize
-            && others.iter().all(|(_, other)| *other == db);
-        is_ordinary.then_some(db)
+        others.iter().all(|(_, other)| *other == db).then_some(db)
     }
 
     /// Appends an ordinary record to the log buffer, if that takes it. Returns the LSN after it.
@@ -190,7 +195,8 @@ impl Effects {
     pub(super) fn consume(&mut self, mut each: impl FnMut(DbIndex, &[u8])) {
         let mut ends = self.ends.iter();
         let mut start = 0;
-        self.bytes.consume(|mut chunk| {
+        self.bytes.consume(|chunk| {
+            let mut chunk = &chunk[..];
             while !chunk.is_empty()
                 && let Some(&(end, db)) = ends.next()
             {
@@ -204,8 +210,23 @@ impl Effects {
 }
 
 pub(super) fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.reserve(bytes.len() + I64_TEXT_MAX + 5);
+    let needed = bytes.len() + I64_TEXT_MAX + 5;
+    if out.capacity() - out.len() < needed {
+        grow(out, needed);
+    }
+
     push_header(out, b'$', bytes.len() as i64);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
+}
+
+#[cold]
+fn grow(out: &mut Vec<u8>, needed: usize) {
+    /// Room for the options behind a value, in bytes. Otherwise `PX 100` would double a huge record.
+    const OPTIONS_BYTES: usize = 256;
+
+    // A large chunk takes no further command, so the pool need not keep room for another growth.
+    let largest_growth = memory::largest_growth();
+    out.reserve(needed + OPTIONS_BYTES);
+    memory::set_largest_growth(largest_growth);
 }

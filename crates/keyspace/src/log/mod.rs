@@ -263,7 +263,7 @@ impl ReplicationLog {
         self.state().change(|backlog| {
             if backlog.follows {
                 let start = backlog.end;
-                bytes.consume(|chunk| backlog.write(chunk));
+                bytes.consume(|chunk| backlog.write_chunk(chunk));
                 backlog.note(effects, start);
                 if !effects.changes_data && !bytes.last.starts_with(SELECT) {
                     backlog.idle += bytes.len() as u64;

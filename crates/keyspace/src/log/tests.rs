@@ -27,7 +27,7 @@ fn expirations_move_before_the_effects_of_their_command_only() {
 
 #[test]
 fn a_record_in_chunks_is_logged_like_one_in_a_single_buffer() {
-    let [chunked, single] = [true, false].map(|is_chunked| {
+    let logged = |databases: DbIndex, is_chunked| {
         let log = ReplicationLog::new(usize::MAX);
         let mut effects = Effects::default();
         for n in 0..100 {
@@ -35,16 +35,21 @@ fn a_record_in_chunks_is_logged_like_one_in_a_single_buffer() {
                 effects.begin_command();
             }
             let first = effects.len();
-            effects.push(n % 3, ["SET", "k", &"v".repeat(usize::from(n) * 300)].iter());
-            effects.push_expired(&log, n % 3, b"k");
+            effects.push(n % databases, ["SET", "k", &"v".repeat(usize::from(n) * 300)].iter());
+            effects.push_expired(&log, n % databases, b"k");
             effects.put_expirations_first(first);
         }
 
         assert_eq!(effects.bytes.last_offset() > 0, is_chunked);
         log.append(&mut effects);
         read_all(&log)
-    });
-    assert!(chunked == single);
+    };
+    assert!(logged(3, true) == logged(3, false));
+
+    // The log takes over the chunks of a record for one database.
+    let whole = logged(1, true);
+    assert!(whole == logged(1, false));
+    assert_eq!(whole.matches("\r\nSET\r\n").count(), 100);
 }
 
 #[test]
