@@ -83,6 +83,27 @@ fn a_full_cache_has_room_for_a_transaction_and_a_script() {
     assert_peak_below(&server, CONTAINER);
 }
 
+/// The value is in the input, the interpreter, the key and the log.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_script_stores_a_large_value_for_the_log_or_is_refused_before_it_writes() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let server = container(CONTAINER, &["--appendonly", "yes"]);
+    let client = &mut server.client();
+    let value = "v".repeat(6 << 20);
+
+    let script = "return redis.call('SET', KEYS[1], ARGV[1], 'EX', 9999)";
+    let is_stored =
+        |n: &i64| client.cmd(&["EVAL", script, "1", &n.to_string(), &value]).error().is_none();
+    let stored = (0..13).take_while(is_stored).count();
+
+    assert_eq!(client.integer("DBSIZE"), stored as i64);
+    assert!(stored >= 4, "only {stored} values");
+    assert_peak_below(&server, CONTAINER);
+}
+
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_raised_limit_counts_at_once() {

@@ -497,6 +497,17 @@ impl Running {
         }
     }
 
+    /// Asks for the memory of a large write's copies: in the key and in the log. After
+    /// the write it would be too late, and only the script's reply could be refused.
+    fn reserve_copies(&self, args: &[&[u8]]) -> Result {
+        const LARGE_WRITE: usize = 64 << 10;
+
+        let size: usize = args.iter().map(|arg| arg.len()).sum();
+        let fits =
+            size <= LARGE_WRITE || !self.engine.log.is_on() || token::pool_has_room(2 * size);
+        if fits { Ok(()) } else { Err(Stop::Budget.into()) }
+    }
+
     /// Runs a command that has passed the gate, under the rules for a lack of memory.
     fn run_command(
         &mut self,
@@ -512,6 +523,7 @@ impl Running {
             return Err(Stop::Budget.into());
         }
         if writes {
+            self.reserve_copies(args)?;
             self.note_write()?;
         }
 
