@@ -5,7 +5,8 @@
 //! depends on them, because votes and acknowledgements count by ID.
 //!
 //! Failure: stale DNS can lead a probe to another node. So an answer counts only if the node does not
-//! know itself by another name. And copies of a group's files, as for a test system, have its name and its
+//! know itself by another name. Stale DNS can also give a node the name of another. It gives that name up once
+//! the other node answers to it. And copies of a group's files, as for a test system, have its name and its
 //! members. So a node whose list shares no entry with this one's is a stranger, and gets no request.
 
 use std::collections::BTreeMap;
@@ -129,11 +130,22 @@ impl Machine {
             self.roster.entries.entry(address).or_default();
         }
 
-        if let Some(name) = self.find_name().filter(|name| self.name() != Some(name)) {
-            self.log_lines.push(format!("This node is {name} in group-peers."));
-            self.roster.name = Some(name);
+        let name =
+            self.find_name().or_else(|| self.name().filter(|it| !self.is_claimed(it)).cloned());
+        if name != self.roster.name {
+            self.log_lines.push(match &name {
+                Some(name) => format!("This node is {name} in group-peers."),
+                None => "This node gives up its entry in group-peers, which leads to another node."
+                    .into(),
+            });
+            self.roster.name = name;
             self.version += 1;
         }
+    }
+
+    /// Whether another node answers at `name`, and knows itself by that name.
+    fn is_claimed(&self, name: &Address) -> bool {
+        self.fresh_answer(name).is_some_and(|it| it.profile.name.as_ref() == Some(name))
     }
 
     /// The entry of this node, by the best evidence that there is now.
@@ -244,16 +256,19 @@ impl Machine {
     }
 
     /// Whether the list names a node, or there is no list. A member that has joined before the list was
-    /// set has another address in the membership, so its ID decides.
+    /// set has another address in the membership, so its ID decides. So it does if another node answers
+    /// to the member's name.
     pub(super) fn lists(&self, node: &Member) -> bool {
         let answers_as_it = |name| {
             let answer = self.roster.entries.get(name).and_then(|entry| entry.answer.as_ref());
             answer.is_some_and(|it| it.profile.status.id == node.id)
         };
+        let is_its_name = |name: &Address| *name == node.address && !self.is_claimed(name);
+
         let list = &self.roster.config.list;
         list.is_empty()
             || (node.id == self.me.id && self.is_listed())
-            || list.iter().any(|name| *name == node.address || answers_as_it(name))
+            || list.iter().any(|name| answers_as_it(name) || is_its_name(name))
     }
 
     /// The name of the leader, if this node is that leader and has a lease, or has just heard it.
@@ -280,4 +295,33 @@ impl Machine {
         };
         self.roster.config.list.iter().map(describe).collect()
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_node_gives_up_a_name_from_stale_dns_when_its_owner_answers() {
+    let [name, other] = ["a:1", "b:1"].map(|it| Address::parse(it).unwrap());
+    let profile = |incarnation: u64, name: &str| {
+        let status =
+            format!("66799bde70774b9d,1,3,5765627a27bdd512,2:1,{incarnation},2:1,false,16,true");
+        let text = format!(
+            "status={status} stance=free priority=1 fit=true restarts=false resident=true empty=false \
+             other-primary=false lineage=5,0,0,{:040x}:9 unloaded=false same-users=true \
+             same-directives=true sentinel-port=0 list=a:1,b:1, {name}",
+            1
+        );
+        Profile::parse(&text).unwrap()
+    };
+
+    let mut machine = Machine::new(super::Config::default(), 0);
+    machine.configure_peers(PeerConfig { list: vec![name.clone(), other], ..Default::default() });
+    let (now, own) = (machine.facts.now, machine.incarnation);
+    machine.handle_profile(&name, now, profile(own, ""));
+    assert_eq!(machine.name(), Some(&name));
+
+    machine.handle_profile(&name, now, profile(own + 1, ""));
+    assert_eq!(machine.name(), Some(&name), "a node without a name may be there by stale DNS");
+
+    machine.handle_profile(&name, now, profile(own + 1, "name=a:1"));
+    assert_eq!(machine.name(), None);
 }

@@ -222,9 +222,13 @@ impl Prober {
         if group::with(engine, |machine| machine.objection(&self.name, &profile)).is_none() {
             engine.group.addresses.prove(&self.name, address);
         }
+        let is_named = profile.name.is_some();
         let is_right = group::with(engine, |it| it.handle_profile(&self.name, asked_at, profile));
         if is_right {
-            self.source = Source::LastAnswer;
+            // Only another node's word confirms an address. This node, or one without a name, may be there
+            // by stale DNS, and would go on answering.
+            let is_own = group::with(engine, |machine| machine.name() == Some(&self.name));
+            self.source = if is_named && !is_own { Source::LastAnswer } else { Source::Dns };
             self.client = Some(client).filter(|_| asked_at - self.connected_at < CONNECTION_MS);
         }
         Ok(is_right)
