@@ -12,7 +12,7 @@
 //! 3. Any other command preempts those, and waits for their memory.
 //! 4. A command is refused only if the others cannot free enough.
 //!
-//! Memory that is not data ([`memory::uncounted`]) mostly comes back by itself: replies are sent, the log
+//! Memory that is not data (see [`memory::counted`]) mostly comes back by itself: replies are sent, the log
 //! is written, a snapshot goes on. So a command that would fit without it waits while the pool grows, for
 //! at most [`TIMEOUT`]. After a wait in vain, no command waits until that memory has changed.
 //!
@@ -259,8 +259,8 @@ impl State {
         buffers: usize,
         now: Duration,
     ) -> bool {
-        let lent: usize = self.others(loan).map(Request::total).sum();
-        if missing > buffers.saturating_add(lent)
+        let promised: usize = self.others(loan).map(|it| it.wanted).sum();
+        if missing > buffers.saturating_add(promised)
             || buffers.abs_diff(self.stalled_buffers) < STEP_MIN
         {
             return false;
@@ -357,6 +357,9 @@ impl Loan {
         let mut state = pool.state.lock();
 
         loop {
+            // This comes first, because a buffer that is freed during the measurement must count.
+            let buffers = memory::used().saturating_sub(memory::counted() + request.held);
+
             // A buffer that has just doubled is only half resident, and the allocator's free pages
             // hide the other half from the measurement. So they are returned that much earlier.
             let needed = state.needed(self, request);
@@ -366,7 +369,7 @@ impl Loan {
                 Verdict::Deny(Denial::Exhausted) => {
                     let missing = needed.saturating_add(reserved).saturating_sub(room);
                     let now = ochre_os::time::monotonic();
-                    if !state.awaits_buffers(self, missing, memory::uncounted(), now) {
+                    if !state.awaits_buffers(self, missing, buffers, now) {
                         return Err(Denial::Exhausted);
                     }
 
