@@ -17,7 +17,7 @@ use ochre_config::special::CLASS_REPLICA;
 
 use super::group;
 use crate::engine::Engine;
-use crate::session::ReplicaState;
+use crate::session::{FeedSource, ReplicaState};
 use crate::state::replicas::NO_LIMIT;
 
 /// The group's pin in the log. Clients count up from 0, and slot migrations down from the end.
@@ -75,7 +75,14 @@ pub fn update_write_limit(
     stalled_ms: Option<i64>,
 ) {
     let replica = &state.replica;
-    let counts = replica.has_applied(0) && !(engine.group.is_on() && replica.group_link.is_some());
+    // The loop can also fall behind during a full synchronization. Back-pressure begins only after it.
+    let is_fed = state.interleaves_until.map_or_else(
+        || matches!(state.feed_source, FeedSource::Log) && !state.rdb_only,
+        |until| state.offset < until,
+    );
+    let has_begun = replica.has_applied(0) || (is_fed && settings.backpressure_bytes == 0);
+    let counts = has_begun && !(engine.group.is_on() && replica.group_link.is_some());
+
     let old = replica.write_limit.load(Relaxed);
     let end = engine.log.end();
 
