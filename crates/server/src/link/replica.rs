@@ -125,7 +125,9 @@ impl LinkThread {
             _ if was_linked => {
                 Disconnect::Linked(Duration::from_millis((now_ms - began_ms).unsigned_abs()))
             }
-            LinkError::Unreachable(_) => Disconnect::Unreachable,
+            LinkError::Unreachable(_) | LinkError::Failed(Failure::NotReady(_)) => {
+                Disconnect::Unreachable
+            }
             LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
             _ => Disconnect::Failed,
         });
