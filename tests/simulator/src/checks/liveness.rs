@@ -14,7 +14,7 @@ use ochre_os::thread;
 use crate::client::field;
 use crate::dice::Dice;
 use crate::heavy_load::BURST_BYTES;
-use crate::history::{Filter, NEVER, is};
+use crate::history::{Filter, Life, NEVER, is};
 use crate::journals::Outcome;
 use crate::kubernetes::BANDWIDTH_MIN;
 use crate::operator::{self, groups};
@@ -27,6 +27,8 @@ use crate::{faults, millis, seconds, workload};
 const MARGIN: Duration = seconds(10);
 /// The time for which a sentinel elects nobody after a pause or a step of its clock.
 const TILT: Duration = seconds(30);
+/// The time for which a sentinel leaves a second primary alone, because a newer configuration may be on its way.
+const DEMOTION: Duration = seconds(8);
 
 /// The time after the first write in which the core may still change its leader.
 const SETTLING: Duration = seconds(3);
@@ -48,7 +50,8 @@ pub(crate) fn check(run: &'static Run, dice: &mut Dice) -> Result<()> {
     faults::with_lasting_faults(run, &outside, &mut dice.split(), || {
         loop {
             // An attempt can take seconds, so only one that begins too late is a failure.
-            let is_late = run.world.now() > began.max(end_of_tilt(run)) + bound;
+            let demotion = if awaits_demotion(run, began) { DEMOTION } else { Duration::ZERO };
+            let is_late = run.world.now() > began.max(end_of_tilt(run)) + demotion + bound;
             let Err(error) = workload::write_everywhere(run, &outside, dice) else {
                 return check_stability(run, &outside);
             };
@@ -60,6 +63,19 @@ pub(crate) fn check(run: &'static Run, dice: &mut Dice) -> Result<()> {
         }
     });
     Ok(())
+}
+
+/// Whether two primaries have taken the lead from each other since `began`, and only sentinels can end that.
+fn awaits_demotion(run: &Run, began: Duration) -> bool {
+    if run.plan.topology != Topology::Sentinel || run.lists.lock().has_begun() {
+        return false;
+    }
+
+    let history = run.world.history();
+    let terms = |life: &Life| {
+        life.events(is!(Trace::Leading { .. })).filter(|event| event.time > began).count()
+    };
+    history.lives.iter().filter(|life| terms(life) >= 2).count() >= 2
 }
 
 /// Checks that the lasting faults depose no leader of the core, in a group that elects by itself.
