@@ -16,6 +16,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ochre_base::clock::{BootTime, Millis};
 use ochre_base::plant;
@@ -270,7 +271,16 @@ impl Machine {
         // The answer of a leader that this node has just voted against may still be fresh.
         let term = leader.status.position.term;
         let is_newer = term > self.voter.link_term && term >= self.me.current_term;
-        (is_newer || !self.hears_primary()).then_some(address)
+        let is_misnamed =
+            self.voter.supported == Some(leader.status.id) && self.has_alias_for(address);
+        (is_newer || is_misnamed || !self.hears_primary()).then_some(address)
+    }
+
+    /// Whether this replica knows its primary by another host name than `name`. Stale DNS may have led the
+    /// link to the right node, but the next connection of the relay would reach a wrong one.
+    fn has_alias_for(&self, name: &Address) -> bool {
+        let primary = self.elector.vitals.as_ref().and_then(|vitals| vitals.primary.as_ref());
+        primary.is_some_and(|it| it != name && it.host.parse::<IpAddr>().is_err())
     }
 
     /// The node's `replica-priority`, or 0 while it may not stand.
