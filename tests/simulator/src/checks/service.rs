@@ -6,7 +6,7 @@ use ochre_base::trace::Trace;
 
 use super::{Verdict, foundings};
 use crate::history::{Cause, History, before, is};
-use crate::kubernetes::Kubernetes;
+use crate::kubernetes::{BANDWIDTH_MIN, Kubernetes};
 use crate::operator::Order;
 use crate::plan::Plan;
 use crate::seconds;
@@ -48,9 +48,10 @@ pub(super) fn check(plan: &Plan, kubernetes: Kubernetes, history: &History, verd
             let mut troubles =
                 troubles.filter(|it| ![Cause::Operator, Cause::Forced].contains(&it.cause));
             let has_excuse = troubles.any(|it| [replica, life.node].contains(&it.node));
-            // A snapshot brings no log with it.
+            // A snapshot brings no log with it, and a slow link takes a while to get past its offset.
+            let catch_up = seconds(2) + seconds(*bytes) / BANDWIDTH_MIN;
             let has_new_log =
-                life.emits(is!(Trace::FullSyncFinished), before(event.time, seconds(2)));
+                life.emits(is!(Trace::FullSyncFinished), before(event.time, catch_up));
             if *bytes < kubernetes.replica_limit / 2 && !has_excuse && !has_new_log {
                 let text = format!("node {} lacks {bytes} bytes for node {replica}", life.node);
                 verdict.broken("full-sync", event.time, text);
