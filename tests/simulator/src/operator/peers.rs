@@ -96,7 +96,14 @@ pub(super) fn repair(run: &Run) -> Result<()> {
     let unlisted = run.lists.lock().unlisted;
     let listed = Vec::from_iter(run.plan.server_nodes().filter(|node| Some(*node) != unlisted));
 
-    if let Some(node) = run.plan.server_nodes().find(|node| says(*node, "empty its directory")) {
+    // A damaged snapshot beside an empty AOF may have data, so no group is founded over it.
+    let must_be_emptied = |node: &NodeId| {
+        let name = field(&reports[*node], "group_self").unwrap_or("?");
+        let problem = field(&reports[*node], "group_problem").unwrap_or_default();
+        problem.contains("empty its directory")
+            || problem.starts_with(&format!("{name} has a snapshot that it has not loaded"))
+    };
+    if let Some(node) = run.plan.server_nodes().find(must_be_emptied) {
         return empty(run, node);
     }
     // The file of a node that has moved over may still have its old `replicaof`.
