@@ -201,6 +201,11 @@ class Run:
 
         eventually("all shards are whole", lambda: all(is_whole(shard) for shard in self.shards))
 
+        # A replica that has yet to hear of the other shards would answer CLUSTERDOWN after its promotion.
+        if len(self.shards) > 1:
+            servers = [node for shard in self.shards for node in shard]
+            eventually("all slots are known", lambda: all("cluster_state:ok" in it.call("CLUSTER INFO") for it in servers))
+
     def operate(self, client, key, value):
         """Makes one call, and records it unless it is refused."""
         call = {"Key": key, "Value": value, "Start": time.monotonic_ns(), "Known": False}
