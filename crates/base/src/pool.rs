@@ -44,7 +44,7 @@ const WRITE_STEPS: usize = 8;
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The time without growth of the pool after which buffers are not expected to come back.
 const STALL: Duration = Duration::from_millis(250);
-/// The time between two measurements in a wait for buffers. Freeing wakes nobody, because it must stay cheap.
+/// The time between two measurements in a wait for buffers. The allocator wakes no waiting command.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Returns the bytes that the process can still allocate. If they are fewer than `wanted`, it first

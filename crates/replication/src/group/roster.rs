@@ -315,7 +315,8 @@ fn a_node_gives_up_a_name_from_stale_dns_when_its_owner_answers() {
 
     let mut machine = Machine::new(super::Config::default(), 0);
     machine.configure_peers(PeerConfig { list: vec![name.clone(), other], ..Default::default() });
-    let (now, own) = (machine.facts.now, machine.incarnation);
+    let now = machine.facts.now;
+    let own = machine.incarnation;
     machine.handle_profile(&name, now, profile(own, ""));
     assert_eq!(machine.name(), Some(&name));
 
