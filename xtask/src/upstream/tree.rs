@@ -192,7 +192,7 @@ impl Drop for Tree<'_> {
     }
 }
 
-/// Removes races, and one assumption about defaults, from the copied tests.
+/// Removes races, and assumptions about directives, from the copied tests.
 fn remove_races(tests: &Path) -> Result<()> {
     // `util.tcl` defines `pause_process`, which must not call itself.
     let replace = |files: &str, pattern: &str, replacement: &str| {
@@ -224,6 +224,11 @@ fn remove_races(tests: &Path) -> Result<()> {
     // replica would take it meanwhile.
     let start = "start_server {overrides {repl-rdb-channel no}}";
     replace("replication-buffer.tcl", r"start_server \{\}", start)?;
+
+    // `CONFIG sanity` sets each directive that it does not know as immutable.
+    let immutable =
+        "cluster-rejoin masterauth-file requirepass-file restore-id user-password-files";
+    replace("introspection.tcl", r"set skip_configs \{", &format!("& {immutable}"))?;
 
     // The limit leaves no byte to spare. But the control client's query buffer grows if its command
     // arrives together with the input of another client.
