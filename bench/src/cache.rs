@@ -7,9 +7,9 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, push_command};
 
 use crate::chart::{self, Bar, Panel};
@@ -28,9 +28,11 @@ const TRACE_NOTES: &str = "One run each: GET, and SET after a miss, on the trace
     misses of the last two thirds, the resident memory, and the CPU time. The last column has the misses that \
     Ochre under LRU predicts at the end of its run at the middle size, for the adaptive policy and for LRU. A \
     prediction weighs recent traffic most, and adds up to 3 MB to that run. Twitter has 5 million requests, and the others one million.\n";
-const VALUE_NOTES: &str = "One run each. 200,000 keys have documents of 0.5 to 2 KB from GitHub's API. The source \
-    has only about 2,000, so they repeat. The dictionary may therefore have seen them, which flatters it. The \
-    column Unseen has the ratio for a quarter of the documents, with a dictionary of the others.\n";
+const VALUE_NOTES: &str = "One run each. The values are all different JSON documents of 0.5 KB or more in the Python \
+    package botocore 1.40.0, which describe AWS's APIs. A hash has the members of a document as its fields. The memory \
+    is resident, less that of the empty server, once all keys have cooled. The first write of a key includes its \
+    compression. In the skewed load, the key of rank n gets a share of 1/n, and each tenth request is a write. Its \
+    figures are for the second half of a run.\n";
 
 /// Runs both comparisons.
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -164,70 +166,110 @@ fn prediction(client: &mut Client, percent: u32, misses: f64) -> String {
     [then[1], then[0]].map(|hits| format!("{:.2} %", misses + 100.0 * (now[0] - hits))).join(", ")
 }
 
-fn compare_values(options: &Options, redis: &Program, data: &Path) -> Result<()> {
-    const KEYS: u64 = 200_000;
-    const GETS: u64 = 50_000;
+/// The documents, stored as strings or as hashes.
+struct Documents {
+    /// For each key, the command that writes it.
+    writes: Vec<Vec<String>>,
+    is_hash: bool,
+}
 
-    let text = std::fs::read_to_string(data.join("values.json"))?;
-    let values = Vec::from_iter(text.lines());
-    let set =
-        |n: u64| vec!["SET".into(), format!("doc:{n}"), values[n as usize % values.len()].into()];
+impl Documents {
+    fn new(text: &str, is_hash: bool) -> Result<Self> {
+        let write = |(n, line): (usize, &str)| {
+            let key = format!("doc:{n}");
+            if !is_hash {
+                return Ok(vec!["SET".into(), key, line.into()]);
+            }
+            let members: BTreeMap<String, serde_json::Value> = serde_json::from_str(line)?;
+            let fields = members.into_iter().flat_map(|(name, value)| [name, value.to_string()]);
+            Ok(["HSET".into(), key].into_iter().chain(fields).collect())
+        };
+        Ok(Self { writes: text.lines().enumerate().map(write).collect::<Result<_>>()?, is_hash })
+    }
+
+    /// The CPU time of a request of the skewed load, in nanoseconds. `depth` requests are sent at once.
+    fn skewed_ns(&self, server: &Server, depth: usize) -> Result<u64> {
+        const HALF: Duration = Duration::from_secs(4);
+
+        let client = &mut server.client();
+        let mut sent = 0;
+        let mut run = || {
+            let (began, first, cpu) = (Instant::now(), sent, cpu_ns(server.pid())?);
+            while began.elapsed() < HALF {
+                let mut out = Vec::new();
+                for n in sent..sent + depth as u64 {
+                    let draw = (scrambled(n) % (1 << 30)) as f64 / f64::from(1 << 30);
+                    let write = &self.writes[(self.writes.len() as f64).powf(draw) as usize - 1];
+                    match (n % 10, self.is_hash) {
+                        (0, false) => push_command(&mut out, write),
+                        (0, true) => {
+                            push_command(&mut out, &["HSET", &write[1], "seen", &n.to_string()]);
+                        }
+                        (_, false) => push_command(&mut out, &["GET", &write[1]]),
+                        (_, true) => push_command(&mut out, &["HGETALL", &write[1]]),
+                    }
+                }
+                client.try_send_raw(&out)?;
+                (0..depth).try_for_each(|_| client.try_reply().map(drop))?;
+                sent += depth as u64;
+            }
+            anyhow::Ok((cpu_ns(server.pid())? - cpu) / (sent - first))
+        };
+        run()?;
+        run()
+    }
+}
+
+fn compare_values(options: &Options, redis: &Program, data: &Path) -> Result<()> {
+    /// The time in which keys cool, and the allocators return their free pages.
+    const REST: Duration = Duration::from_secs(15);
+
+    let text = std::fs::read_to_string(data.join("documents.json"))?;
     let mut table = Table::new(&[
+        "Keys",
         "Server",
-        "Resident",
-        "CPU for a pipelined SET",
-        "CPU for a lone GET",
-        "Unseen",
+        "Memory",
+        "CPU, first write",
+        "skewed load",
+        "the same, 16 at once",
     ]);
     table.has_own_load = true;
     let mut bars = Vec::new();
-    let mut of_peer = None;
 
-    for (name, program, compresses) in [
-        ("Valkey", &options.peer, false),
-        ("Redis 8.8", redis, false),
-        ("Ochre", &options.ochre, false),
-        ("Ochre, value-compression", &options.ochre, true),
-    ] {
-        let server = Server::start(program, &["--save", ""]);
-        let client = &mut server.client();
-        let unseen =
-            if compresses { format!("{:.1}", unseen_ratio(client, &values)?) } else { "-".into() };
+    for (kind, is_hash) in [("strings", false), ("hashes", true)] {
+        let documents = Documents::new(&text, is_hash)?;
+        let keys = documents.writes.len() as u64;
+        let mut of_redis = None;
 
-        let started = cpu_ns(server.pid())?;
-        load(&server, 0, KEYS, set)?;
-        let loaded = cpu_ns(server.pid())?;
-        for n in 0..GETS {
-            client.cmd(&["GET", &format!("doc:{}", scrambled(n) % KEYS)]);
+        for (name, program, more) in [
+            ("Redis 8.8", redis, &[][..]),
+            ("Valkey", &options.peer, &[]),
+            ("Ochre", &options.ochre, &[]),
+            ("Ochre, value-compression", &options.ochre, &["--value-compression", "yes"]),
+        ] {
+            let server = Server::start(program, &[&["--save", ""], more].concat());
+            let empty = rss_bytes(server.pid())?;
+            let started = cpu_ns(server.pid())?;
+            load(&server, 0, keys, |n| documents.writes[n as usize].clone())?;
+            std::thread::sleep(REST);
+            let write_ns = (cpu_ns(server.pid())? - started) / keys;
+            let memory = rss_bytes(server.pid())?.saturating_sub(empty) as f64 / MB;
+
+            let times =
+                [write_ns, documents.skewed_ns(&server, 1)?, documents.skewed_ns(&server, 16)?];
+            let times = times.map(|ns| format!("{:.1} µs", ns as f64 / 1e3));
+            table.row(
+                &[
+                    &[format!("{keys} {kind}"), name.to_owned(), format!("{memory:.1} MB")],
+                    &times[..],
+                ]
+                .concat(),
+            );
+            let value = memory / *of_redis.get_or_insert(memory);
+            bars.push(Bar { label: format!("{kind}: {name}"), value, quartiles: None, tick: None });
         }
-        let get_ns = (cpu_ns(server.pid())? - loaded) / GETS;
-
-        let resident = rss_bytes(server.pid())? as f64 / MB;
-        let [set, get] =
-            [(loaded - started) / KEYS, get_ns].map(|ns| format!("{:.1} µs", ns as f64 / 1e3));
-        table.row(&[name.to_owned(), format!("{resident:.0} MB"), set, get, unseen]);
-        let value = resident / *of_peer.get_or_insert(resident);
-        bars.push(Bar { label: name.to_owned(), value, quartiles: None, tick: None });
     }
 
-    let chart = chart::svg("Resident memory for JSON strings", "lower is better", &bars);
+    let chart = chart::svg("Resident memory for JSON documents", "lower is better", &bars);
     report::write(options, "compression", "Compression of real values", &table, VALUE_NOTES, &chart)
-}
-
-/// Switches compression on with three quarters of the values, and returns the ratio for the others.
-fn unseen_ratio(client: &mut Client, values: &[&str]) -> Result<f64> {
-    let figure = |client: &mut Client, name| client.info("cache", name).parse::<f64>();
-    let (unseen, seen): (Vec<_>, Vec<_>) = values.iter().enumerate().partition(|(n, _)| n % 4 == 0);
-    for (n, value) in &seen {
-        client.cmd(&["SET", &format!("doc:{n}"), value]);
-    }
-    client.line("CONFIG SET value-compression yes");
-    wait_until("a dictionary", || figure(client, "compressed_values") != Ok(0.0));
-
-    client.line("FLUSHDB");
-    for (n, value) in &unseen {
-        client.cmd(&["SET", &format!("doc:{n}"), value]);
-    }
-    let raw = unseen.iter().map(|(_, it)| it.len()).sum::<usize>() as f64;
-    Ok(raw / (raw - figure(client, "compressed_raw_bytes")? + figure(client, "compressed_bytes")?))
 }

@@ -4,16 +4,18 @@
 Usage: fetch.py DIRECTORY
 
 NAME.trace has three 32-bit numbers for each request: the key, its bytes, and the second. A trace without
-sizes or times gets 200 bytes a key, and 500 requests a second. values.json has one document in each line.
+sizes or times gets 200 bytes a key, and 500 requests a second. documents.json has one document in each line.
 Needs Debian's packages python3-pip, maven, zstd and gcc.
 """
 
 import array
+import gzip
 import io
 import itertools
 import json
 import lzma
 import os
+import random
 import re
 import struct
 import subprocess
@@ -68,17 +70,17 @@ def caffeine():
 
 
 def values():
-    """The different documents of 0.5 to 2 KB among the recorded answers of GitHub's API."""
+    """The different documents of 0.5 KB or more in the descriptions of AWS's APIs: operations and data shapes."""
     found = set()
-    for name, file in source_files("pygithub", "2.9.1"):
-        for line in file.read().splitlines() if "ReplayData" in name else []:
-            try:
-                answer = json.loads(line)
-            except ValueError:
-                continue
-            documents = answer if isinstance(answer, list) else [answer]
+    for name, file in source_files("botocore", "1.40.0"):
+        if "/botocore/data/" in name and "/service-2.json" in name:
+            service = json.load(gzip.open(file) if name.endswith(".gz") else file)
+            documents = [*service["operations"].values(), *service["shapes"].values()]
             found.update(json.dumps(it, separators=(",", ":")) for it in documents)
-    Path("values.json").write_text("\n".join(sorted(it for it in found if 512 <= len(it) <= 2048)))
+
+    documents = sorted(it for it in found if len(it) >= 512)
+    random.Random(1).shuffle(documents)
+    Path("documents.json").write_text("\n".join(documents))
 
 
 if len(sys.argv) != 2:
@@ -88,6 +90,6 @@ os.makedirs(sys.argv[1], exist_ok=True)
 os.chdir(sys.argv[1])
 
 subprocess.check_call(["cc", "-O2", "-shared", "-fPIC", clock, "-o", "clock.so"])
-for result, fetch in {"twitter.trace": twitter, "orm-busy.trace": caffeine, "values.json": values}.items():
+for result, fetch in {"twitter.trace": twitter, "orm-busy.trace": caffeine, "documents.json": values}.items():
     if not os.path.exists(result):
         fetch()

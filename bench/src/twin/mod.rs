@@ -32,6 +32,8 @@ use verdict::Comparison;
 
 const MB: u64 = 1 << 20;
 
+/// The most seeds that are searched for the words of `--only`.
+const SEEDS_SEARCHED: usize = 1_000_000;
 /// The most runs of one job on Redis.
 const REDIS_RUNS_MAX: usize = 2;
 
@@ -46,8 +48,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let corpus = Corpus::new()?;
     let certificate = Certificate::new()?;
     let mut comparisons = Vec::new();
-    for seed in (options.first_seed..).take(options.seed_count) {
-        let job = Job::of_seed(seed);
+    // `--only compression` takes the seeds whose description has that word.
+    let is_wanted = |job: &Job| options.only.iter().all(|word| job.to_string().contains(word));
+    let jobs = (options.first_seed..).take(SEEDS_SEARCHED).map(Job::of_seed).filter(is_wanted);
+    for job in jobs.take(options.seed_count) {
+        let seed = job.seed;
         println!("{job}");
         let input = Input::new(&job, &corpus, &certificate);
         let comparison = compare(&input, Side::Ochre(&options.ochre), Side::Redis(&redis))
@@ -56,8 +61,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         comparisons.extend(comparison);
     }
 
-    // The repetition of one seed must not replace the page of a whole run.
-    if options.seed_count > 1 {
+    // A few chosen seeds must not replace the page of a whole run.
+    if options.seed_count > 1 && options.only.is_empty() {
         report::write(options, &redis, &comparisons)?;
     }
     let failed = Vec::from_iter(comparisons.iter().filter(|it| !it.failures().is_empty()));

@@ -54,6 +54,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub type Measure = fn(wanted: usize) -> usize;
 
 static MEASURE: OnceLock<Measure> = OnceLock::new();
+static MEMORY_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static IS_SHORT: Local<AtomicBool> = Local::new(AtomicBool::new(false));
 static POOL: Local<LazyLock<Pool>> = Local::new(LazyLock::new(Pool::default));
@@ -68,8 +69,14 @@ thread_local! {
 /// Sets up the pool of a process that may use `memory_max` bytes. Until then it has no limit. Call it
 /// again when that number changes.
 pub fn configure(memory_max: usize, measure: Measure) {
+    MEMORY_MAX.store(memory_max, Relaxed);
     STEP.store((memory_max / 256).clamp(STEP_MIN, STEP_MAX), Relaxed);
     MEASURE.get_or_init(|| measure);
+}
+
+/// Bytes that the process may use.
+pub fn memory_max() -> usize {
+    MEMORY_MAX.load(Relaxed)
 }
 
 /// Bytes that a command may allocate between two measurements.

@@ -1,5 +1,6 @@
-//! Tells eviction and the miss-ratio curve how commands use keys.
+//! Tells eviction, compression and the miss-ratio curve how commands use keys.
 
+use ochre_keyspace::compression::{Heat, Window};
 use ochre_keyspace::curve::{Found, Use};
 use ochre_keyspace::db::{Key, NewValue};
 use ochre_types::table::EntryRef;
@@ -20,9 +21,39 @@ impl Data<'_> {
         let now_ms = self.env.now.unix_ms;
         let db = self.db_of(key);
         let entry = db.find(key).map(|at| db.entry(at)).filter(|it| it.is_live(now_ms));
-        let found = entry.map(|it| Found { bytes: db.quick_bytes(&it), expiry: it.expiry });
+        let compression = &self.env.shards.compression;
+        let found = entry
+            .map(|it| Found { bytes: compression.lasting_bytes(db, key, &it), expiry: it.expiry });
 
         self.work.observer.note(&self.env.shards.curve, self.db, key.hash, what(found), now_ms);
+    }
+
+    /// Tells compression of a read, if that is on.
+    #[inline(always)]
+    pub(crate) fn count_read(&mut self, key: Key<'_>, entry_ref: EntryRef) {
+        let compression = &self.env.shards.compression;
+        if compression.is_on() {
+            let now = Window::of(self.env.now.steady_ms);
+            self.locked.note_read(compression, self.db, key, entry_ref, now);
+        }
+    }
+
+    /// The heat of a key that is about to be written; `None` for a new key, or if compression is off.
+    #[inline(always)]
+    pub(crate) fn heat_before_write(
+        &self,
+        key: Key<'_>,
+        entry_ref: Option<EntryRef>,
+    ) -> Option<Heat> {
+        let entry_ref = entry_ref.filter(|_| self.env.shards.compression.is_on())?;
+        Some(self.db_of(key).heat_before_write(entry_ref))
+    }
+
+    /// Tells compression of a write. `old` is from [`Data::heat_before_write`].
+    #[inline(never)]
+    pub(crate) fn count_write(&mut self, key: Key<'_>, old: Option<Heat>) {
+        let now = Window::of(self.env.now.steady_ms);
+        self.env.shards.compression.note_write(self.locked.db_mut(self.db, key), key, old, now);
     }
 
     /// The access clock of a key after a hit, under a policy that counts hits.

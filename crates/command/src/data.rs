@@ -11,14 +11,16 @@
 //! the handler has looked keys up and supplied effects.
 
 use std::cell::RefCell;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use ochre_base::clock::{Now, SteadyTime, Ticks, UnixTime};
 use ochre_base::compat::{Compat, Readers};
 use ochre_base::slot_set::SlotSet;
+use ochre_base::token;
 use ochre_config::{Config, Environment, Settings};
+use ochre_keyspace::compression::{Compressed, Dictionary, SHORT_MAX};
 use ochre_keyspace::curve::Use;
-use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
+use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, TakenValue, Text};
 pub use ochre_keyspace::detach::type_of;
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::evict::AccessClock;
@@ -314,12 +316,13 @@ impl<'a> Data<'a> {
         entry_ref
     }
 
-    /// Updates the access clock of the key at `entry_ref`.
+    /// Updates the access clock of the key at `entry_ref`. A compressed key may become raw.
     #[inline]
     pub fn touch(&mut self, key: Key<'_>, entry_ref: EntryRef) {
         let clock = &self.env.clock;
         let access = if clock.lfu { self.count_hit(key, entry_ref) } else { clock.fresh() };
         self.locked.update_access(self.db, key, entry_ref, |_| access);
+        self.count_read(key, entry_ref);
     }
 
     /// The type of the key at `entry_ref`.
@@ -334,35 +337,42 @@ impl<'a> Data<'a> {
         let Some(entry_ref) = self.lookup_read(key) else {
             return Ok(None);
         };
-        let db = self.locked.db(self.db, key);
-        db.text(&db.entry(entry_ref)).map(Some).ok_or(WRONG_TYPE)
+        self.text_at(key, entry_ref).map(Some)
     }
 
     /// The string at `entry_ref`, for read-modify-write commands. Counts no hit.
     #[inline]
     pub fn text_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Result<Text<'_>> {
         let db = self.locked.db(self.db, key);
-        db.text(&db.entry(entry_ref)).ok_or(WRONG_TYPE)
+        let text = db.text(&db.entry(entry_ref)).ok_or(WRONG_TYPE)?;
+        if let Text::Compressed(value) = text {
+            reserve_original(value)?;
+        }
+        Ok(text)
     }
 
     /// Reads a key's value. Counts a hit or miss and updates the access clock.
     #[inline]
     pub fn stored(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
         let entry_ref = self.lookup_read(key)?;
-        let db = self.locked.db(self.db, key);
-        Some(db.stored(&db.entry(entry_ref)))
+        Some(self.stored_at(key, entry_ref))
     }
 
     /// Reads a key's value without updating counters or the access clock.
     pub fn peek(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
         let entry_ref = self.find(key)?;
+        Some(self.stored_at(key, entry_ref))
+    }
+
+    #[inline(always)]
+    fn stored_at(&mut self, key: Key<'_>, entry_ref: EntryRef) -> Stored<'_> {
         let db = self.locked.db(self.db, key);
-        Some(db.stored(&db.entry(entry_ref)))
+        db.stored(&db.entry(entry_ref)).readable(&mut self.work.decompressed)
     }
 
     /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
     /// [`Data::lookup_read`] on all of them first: only that call deletes expired keys, counts hits and
-    /// updates clocks. An expired key counts as absent.
+    /// updates clocks. An expired key counts as absent. A hash is not [`Stored::readable`] yet.
     pub fn view(&self, key: Key<'_>) -> Option<Stored<'_>> {
         let db = self.locked.db(self.db, key);
         let entry = db.entry(db.find(key)?);
@@ -389,22 +399,32 @@ impl<'a> Data<'a> {
 
             let access = self.env.clock.fresh();
             self.locked.db_mut(self.db, key).put(key, None, NewValue::Whole(value), None, access);
+            if self.env.shards.compression.is_on() {
+                self.count_write(key, None);
+            }
             self.count_creation(key);
             self.announce(key, Class::New, "new");
             return Ok(Some((result, Left::Created)));
         };
 
+        let heat = self.heat_before_write(key, Some(entry_ref));
         let limits = self.env.limits;
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
-        if matches!(
-            db.entry(entry_ref).kind,
-            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Compressed
-        ) {
-            return Err(WRONG_TYPE);
-        }
+        let dictionary = match db.entry(entry_ref).kind {
+            Kind::Bytes | Kind::RawBytes | Kind::Int => return Err(WRONG_TYPE),
+            Kind::Compressed => Some(decompress_hash(db, key, entry_ref)?),
+            _ => None,
+        };
 
         let (result, edited) = db.edit(entry_ref, |value| change(value, limits, work));
+        // A hash was decompressed even if the change has failed.
+        if let Some(dictionary) = dictionary {
+            self.env.shards.compression.note_edit(db, key, dictionary);
+        }
+        if heat.is_some() {
+            self.count_write(key, heat);
+        }
         let result = result?;
         match edited {
             Edited::Kept => {
@@ -432,7 +452,7 @@ impl<'a> Data<'a> {
             && matches!(value, NewValue::Text(text) if std::ptr::eq(text, large.bytes.as_slice()))
         {
             // The string was read into its final place.
-            value = NewValue::Whole(Value::Str(std::sync::Arc::clone(&large.bytes)));
+            value = NewValue::Whole(Value::Str(Arc::clone(&large.bytes)));
         }
 
         let access = match entry_ref {
@@ -440,15 +460,27 @@ impl<'a> Data<'a> {
             _ => self.env.clock.fresh(),
         };
 
-        let db = self.locked.db_mut(self.db, key);
-        self.env.shards.compression.prepare(db, &mut value);
-        let old = db.put(key, entry_ref, value, expiry, access);
+        let heat = self.heat_before_write(key, entry_ref);
+        let old = self.locked.db_mut(self.db, key).put(key, entry_ref, value, expiry, access);
+        if self.env.shards.compression.is_on() {
+            self.count_write(key, heat);
+        }
         if old.is_some() {
             self.env.lazy_free.free(old);
         }
         if entry_ref.is_none() {
             self.count_creation(key);
             self.announce(key, Class::New, "new");
+        }
+    }
+
+    /// Stores a value from [`Db::detach`] or [`Db::copy`] under `key`, replacing any existing one.
+    pub fn attach(&mut self, key: Key<'_>, taken: TakenValue) {
+        let entry_ref = self.find(key);
+        let old = self.db_mut(key).attach(key, entry_ref, taken);
+        self.env.lazy_free.free(old);
+        if self.env.shards.compression.is_on() {
+            self.count_write(key, None);
         }
     }
 
@@ -624,6 +656,28 @@ impl<'a> Data<'a> {
             self.work.effects.push(self.db, args.iter());
         }
     }
+}
+
+/// Makes a compressed hash raw for an edit, and returns its dictionary. Fails for a string.
+#[inline(never)]
+fn decompress_hash(db: &mut Db, key: Key<'_>, entry_ref: EntryRef) -> Result<Arc<Dictionary>> {
+    let dictionary = match db.stored(&db.entry(entry_ref)) {
+        Stored::Compressed(value) if Kind::inside(value) != Kind::Bytes => {
+            Arc::clone(value.dictionary)
+        }
+        _ => return Err(WRONG_TYPE),
+    };
+    db.decompress(key, entry_ref);
+    Ok(dictionary)
+}
+
+/// Asks for the memory into which a handler will decompress a long string.
+#[inline(never)]
+fn reserve_original(value: Compressed<'_>) -> Result {
+    if value.length() > SHORT_MAX {
+        token::reserve(value.length())?;
+    }
+    Ok(())
 }
 
 /// The state of a key after an edit.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ochre_base::rng::Rng;
 use ochre_keyspace::curve::Observer;
+use ochre_keyspace::db::TextBuffer;
 use ochre_keyspace::evict::adaptive::Learner;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Reader;
@@ -162,6 +163,8 @@ pub struct PendingEffects {
     pub deleted: Deleted,
     /// Random number generator for sampling.
     pub rng: Rng,
+    /// The original form of the compressed hash that a handler is reading.
+    pub(crate) decompressed: TextBuffer,
     /// The hits and removals that adaptive eviction has yet to learn from.
     pub(crate) learner: Learner,
     /// The uses of keys that the miss-ratio curve has yet to see.
@@ -209,6 +212,7 @@ impl PendingEffects {
             counts: Counts::default(),
             deleted: Deleted::default(),
             rng: Rng::new(seed),
+            decompressed: TextBuffer::default(),
             learner: Learner::default(),
             observer: Observer::default(),
             role: Default::default(),

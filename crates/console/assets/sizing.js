@@ -19,6 +19,7 @@ function svg(tag, attributes, ...children) {
 /** @param {Fields} info */
 function curve(info) {
   if (info.curve_status === 'no-eviction') return notice(t('The curve needs a primary that evicts at maxmemory'));
+  if (info.curve_status === 'too-few-keys') return notice(t('The cache holds too few keys for a prediction'));
   if (info.curve_status !== 'ok') return notice(t('Too little traffic for a prediction'));
 
   // The larger sizes appear later.
@@ -51,6 +52,24 @@ function curve(info) {
   ];
 }
 
+/**
+ * What compression would save, and the hits that a cache would gain by it.
+ * @param {Fields} info
+ */
+function advice(info) {
+  const saving = t('value-compression would save about {0}.', size(Number(info.compression_would_save)));
+  if (!info.compression_would_hit) return saving;
+
+  const holds = Number(info.compression_would_hold);
+  const hits = number(100 * Number(info.compression_would_hit), 1);
+  const largest = info.curve_400 ?? info.curve_200 ?? info.curve_100;
+  const gain =
+    holds > Number(partsOf(largest).maxmemory)
+      ? t('The cache would then hit at least {0} % of the reads, like one of {1}.', hits, size(holds))
+      : t('The cache would then hit about {0} % of the reads, like one of {1}.', hits, size(holds));
+  return `${saving} ${gain}`;
+}
+
 export async function sizing() {
   const info = infoOf((await ask(['INFO', 'cache']))[0]);
   const [raw, stored, saving] = [info.compressed_raw_bytes, info.compressed_bytes, info.compression_would_save].map(
@@ -58,7 +77,7 @@ export async function sizing() {
   );
   return [
     curve(info),
-    raw > 0 && h('p', { class: 'well' }, t('Strings of {0} are compressed to {1}.', size(raw), size(stored))),
-    saving > 0 && h('p', { class: 'well' }, t('value-compression would save about {0}.', size(saving))),
+    raw > 0 && h('p', { class: 'well' }, t('Values of {0} are compressed to {1}.', size(raw), size(stored))),
+    saving > 0 && h('p', { class: 'well' }, advice(info)),
   ];
 }

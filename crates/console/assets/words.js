@@ -148,6 +148,7 @@ export const zh = {
   'Command latency': '命令延迟',
   'Stronger colour means more commands.': '颜色越深，命令越多。',
   'Slow commands': '慢命令',
+  'Not shown: {0} that the console has sent for its own pages': '未显示：控制台为绘制页面而发出的 {0} 条',
   'From the slow log, grouped by command': '来自慢日志，按命令合并',
   // main.js
   'Overview': '概览',
@@ -227,7 +228,11 @@ export const zh = {
   'Too little traffic for a prediction': '流量太少，暂时无法预测',
   'Adaptive (dashed)': '自适应策略（虚线）',
   '{0} (now)': '{0}（当前）',
-  'Strings of {0} are compressed to {1}.': '{0} 的字符串已压缩到 {1}。',
+  'The cache holds too few keys for a prediction': '缓存中的键太少，无法预测',
+  'Values of {0} are compressed to {1}.': '{0} 的值已压缩到 {1}。',
+  'The cache would then hit about {0} % of the reads, like one of {1}.': '届时命中率约为 {0} %，相当于 {1} 的缓存。',
+  'The cache would then hit at least {0} % of the reads, like one of {1}.':
+    '届时命中率至少为 {0} %，相当于 {1} 的缓存。',
   'value-compression would save about {0}.': '开启 value-compression 大约能省 {0}。',
   // overview.js
   'What memory would buy': '内存与命中率',

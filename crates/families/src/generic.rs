@@ -186,7 +186,7 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     }
     let taken = take(&mut ctx.data, source).ok_or(outcome::NO_SUCH_KEY)?;
     ctx.data.changed(source, Class::Generic, "rename_from");
-    give(&mut ctx.data, target, taken);
+    ctx.data.attach(target, taken);
     ctx.data.changed(target, Class::Generic, "rename_to");
     if let Some(kind) = ctx.data.db_of(target).module_value(target).map(|it| it.module_type()) {
         let owners = ctx.data.env.server.modules().iter().filter(|it| it.types.contains(&kind));
@@ -201,13 +201,6 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
 fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<TakenValue> {
     let entry_ref = data.find(key)?;
     Some(data.db_mut(key).detach(entry_ref))
-}
-
-/// Stores a value under `key`, replacing any existing value.
-fn give(data: &mut Data<'_>, key: Key<'_>, taken: TakenValue) {
-    let entry_ref = data.find(key);
-    let old = data.db_mut(key).attach(key, entry_ref, taken);
-    data.env.lazy_free.free(old);
 }
 
 /// Parses and validates a database index.
@@ -273,7 +266,7 @@ fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> 
         let is_blessed =
             data.find(target).is_some_and(|at| data.db_of(target).entry(at).is_blessed());
         let taken = TakenValue { value, expiry, access, is_blessed };
-        give(data, target, taken);
+        data.attach(target, taken);
         data.changed(target, Class::Generic, "copy_to");
     });
     Ok(true)
@@ -306,7 +299,7 @@ fn move_key(ctx: &mut Ctx<'_>) -> Result {
     if let Some(taken) = taken {
         ctx.data.changed(key, Class::Generic, "move_from");
         in_db(ctx, db, |data| {
-            give(data, key, taken);
+            data.attach(key, taken);
             data.notify(key, Class::Generic, "move_to");
         });
     }

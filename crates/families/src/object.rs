@@ -86,7 +86,9 @@ fn encoding(ctx: &mut Ctx<'_>) -> Result {
 
 /// The name that OBJECT ENCODING reports for a value. For Redis 7.0, every list is a `quicklist`.
 pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
-    match *stored {
+    let mut buffer = TextBuffer::default();
+    let stored = stored.readable(&mut buffer);
+    match stored {
         Stored::Inline(Kind::List, _) | Stored::Object(Value::List(_))
             if compat == Compat::Redis70 =>
         {

@@ -59,7 +59,7 @@ pub fn commands(
         }
         ValueRef::Hash(hash) => {
             // No field has expired at time 0.
-            batches(start("HSET"), hash.iter(0).map(|it| [text(it.name), text(it.value)]), emit);
+            batches(start("HSET"), hash.iter(0).map(|it| [text(it.name), it.value.to_vec()]), emit);
             subkey_ttls(Holder::Hash, key, hash, emit);
         }
         ValueRef::Stream(it) if has_commands(it) => stream(key, it, emit),

@@ -23,6 +23,7 @@ use ochre_types::value::Type;
 use smallvec::SmallVec;
 
 use crate::admission::{Obstacle, Runner};
+use crate::compression::warm::Permit;
 use crate::db::{Db, Key, Stored};
 use crate::entry::Kind;
 use crate::lock::{Locked, ShardId, Shards};
@@ -197,7 +198,7 @@ impl<'k> Locked<'k> {
 pub fn type_of(stored: &Stored<'_>) -> Type {
     match stored {
         Stored::Object(value) => value.type_of(),
-        Stored::Compressed(_) => Type::String,
+        Stored::Compressed(value) => type_of(&Stored::Inline(Kind::inside(*value), &[])),
         Stored::Inline(kind, _) => match kind {
             Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Compressed | Kind::Object => {
                 Type::String
@@ -234,6 +235,7 @@ impl<'k> DetachedKeys<'k> {
                         shard.note_change(index, name);
                     }
                     source.db_mut(index).move_to(shard.db_mut(index), key);
+                    shards.compression.mark(shard.db(index), key);
                 }
                 shard.put_readers(name, source.take_readers(name));
                 shard.forget_missing(key.hash, name);
@@ -300,6 +302,9 @@ impl Db {
             debug_assert!(to.find(key).is_none(), "a key was created while it was detached");
             let taken = self.detach(slot);
             to.attach(key, None, taken);
+            if let Some(heat) = self.warm.heat_mut(key.hash) {
+                to.warm.push(key.hash, *heat, Permit::Warm, heat.window());
+            }
         }
     }
 }

@@ -17,6 +17,7 @@
 //! parse and write bytes; blocks and tables belong to [`crate::db`].
 
 use ochre_base::clock::{UnixTime, has_expired};
+use ochre_types::compression::Compressed;
 use ochre_types::form::Named::{self, Large, Small};
 
 /// Epoch of five-byte expiries: 2020-01-01T00:00:00Z. They reach until 2054.
@@ -39,7 +40,7 @@ pub enum Kind {
     RawBytes,
     /// A string that is a canonical 64-bit integer, as 1, 2, 4 or 8 bytes.
     Int,
-    /// A compressed string: see [`crate::compression`].
+    /// A compressed string or small hash: see [`crate::compression`].
     Compressed,
     /// A large value: the index of an object.
     Object,
@@ -84,9 +85,15 @@ const KIND_OF_SHAPE: [Option<Kind>; SHAPE as usize + 1] = {
 };
 
 impl Kind {
+    /// The kind that a compressed entry had before. It is `Bytes` for all strings.
+    #[inline]
+    pub fn inside(value: Compressed<'_>) -> Self {
+        KINDS[usize::from(value.tag())]
+    }
+
     /// The kind's index in [`KINDS`].
     #[inline(always)]
-    const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Bytes => 0,
             Self::RawBytes => 1,

@@ -34,7 +34,7 @@ pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
 pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     match kind {
         Kind::Bytes | Kind::RawBytes | Kind::Object => Value::Str(Arc::new(bytes)),
-        Kind::Compressed => unreachable!("a compressed string needs its dictionary"),
+        Kind::Compressed => unreachable!("a compressed value needs its dictionary"),
         Kind::Int => {
             let mut text = [0; 20];
             Value::Str(Arc::new(format_i64(int_value(&bytes), &mut text).to_vec()))
@@ -61,12 +61,19 @@ impl<'a> Stored<'a> {
     }
 
     /// The value as a hash.
+    ///
+    /// # Panics
+    /// If it is a compressed hash, which must first be made [`Stored::readable`].
     #[inline]
     pub fn hash(self) -> Option<HashRef<'a>> {
         Some(match self {
             Self::Inline(Kind::Hash(named), bytes) => HashRef::Packed(bytes, named),
             Self::Inline(Kind::HashEx(named), bytes) => HashRef::PackedEx(bytes, named),
             Self::Object(Value::Hash(hash)) => hash.view(),
+            Self::Compressed(value) => {
+                assert_eq!(Kind::inside(value), Kind::Bytes, "a hash is read in its original form");
+                return None;
+            }
             _ => return None,
         })
     }

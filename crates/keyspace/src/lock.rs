@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
 use crate::census::Census;
-use crate::compression::Compression;
+use crate::compression::{Compression, Window};
 use crate::curve::Curve;
 use crate::db::{Db, Key};
 use crate::evict::adaptive::Model;
@@ -185,7 +185,7 @@ pub struct Shards {
     pub model: Model,
     /// The hit ratios that other sizes would give.
     pub curve: Curve,
-    /// The dictionaries of compressed strings.
+    /// The dictionaries of compressed values, and the rule for using them.
     pub compression: Compression,
 }
 
@@ -249,7 +249,7 @@ impl Shards {
             private: Mutex::default(),
             model: Model::default(),
             curve: Curve::default(),
-            compression: Compression::default(),
+            compression: Compression::new(count),
         }
     }
 
@@ -513,6 +513,19 @@ impl<'k> Locked<'k> {
         update: impl FnOnce(u32) -> u32,
     ) {
         self.shard_unannounced(key.hash).db_mut(db).update_access(at, update);
+    }
+
+    /// Tells compression of a read, which may change the key's form. That is no change for the census.
+    #[inline(never)]
+    pub fn note_read(
+        &mut self,
+        compression: &Compression,
+        db: DbIndex,
+        key: Key<'_>,
+        at: EntryRef,
+        now: Window,
+    ) {
+        compression.note_read(self.shard_unannounced(key.hash).db_mut(db), key, at, now);
     }
 
     #[inline(always)]

@@ -306,6 +306,13 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
+    /// Like [`Reply::owned_bulk`], but asks for the `len` bytes of the string before it is built.
+    pub fn built_bulk(&mut self, len: usize, build: impl FnOnce() -> Vec<u8>) {
+        if self.admits(len + HEADER_MAX + 2) {
+            self.owned_bulk(build());
+        }
+    }
+
     /// Writes a bulk string that was built for this reply. A large one is not copied.
     pub fn owned_bulk(&mut self, mut bytes: Vec<u8>) {
         if bytes.len() <= CHUNK || self.chain.is_none() {

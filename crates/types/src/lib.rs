@@ -3,6 +3,7 @@
 //! - [`arena`]: blocks of 8-byte steps addressed by 32-bit references;
 //! - [`table`]: the segmented hash table that holds such references;
 //! - [`bitmap`], [`hyperloglog`]: types stored as strings;
+//! - [`text`], [`compression`]: the stored forms of a string or of a field's value;
 //! - [`form`]: which form a collection has, and which encoding it reports;
 //! - [`defrag`]: releasing the memory that removals leave unused;
 //! - [`geohash`]: geographic positions as scores;
@@ -14,6 +15,7 @@
 pub mod arena;
 pub mod bitmap;
 pub mod capture;
+pub mod compression;
 pub mod defrag;
 pub mod form;
 pub mod geohash;
@@ -29,5 +31,6 @@ pub mod set;
 pub mod sketch;
 pub mod stream;
 pub mod table;
+pub mod text;
 pub mod value;
 pub mod zset;

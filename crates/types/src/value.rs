@@ -143,8 +143,16 @@ impl Value {
         }
     }
 
+    /// Like [`Value::heap_bytes`], as if nothing were compressed. A reply or a payload needs about as much.
+    pub fn original_bytes(&self) -> usize {
+        match self {
+            Self::Hash(Hash::Table(table)) => self.heap_bytes() + table.compressed_sizes().saved(),
+            _ => self.heap_bytes(),
+        }
+    }
+
     /// Whether the value holds more than `bytes`, if an element counts as 16 bytes at least. Unlike
-    /// [`Value::heap_bytes`], it does not walk the pages of a long collection.
+    /// [`Value::original_bytes`], it does not walk the pages of a long collection.
     pub fn is_larger_than(&self, bytes: usize) -> bool {
         let elements = match self {
             Self::List(list) => list.len(),
@@ -155,7 +163,7 @@ impl Value {
             Self::Stream(stream) => stream.len() as usize + stream.groups().len(),
             _ => 0,
         };
-        elements > bytes / 16 || self.heap_bytes() > bytes
+        elements > bytes / 16 || self.original_bytes() > bytes
     }
 
     /// Approximate number of allocations freed on drop: one per page for large forms.

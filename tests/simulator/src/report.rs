@@ -19,7 +19,7 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a shutdown is refused", "can't exit"),
     ("a shutdown comes during a load", "shutdown signal during loading"),
     ("a replica applies in parallel", "on several threads while it lags"),
-    ("strings are compressed", " compressed strings"),
+    ("values are compressed", " compressed values"),
     ("a partial synchronization", "accepted a Partial"),
     ("a load of the primary's snapshot is given up", "Discarding temporary DB"),
     ("the backlog is freed", "backlog freed"),

@@ -196,6 +196,7 @@ impl Run {
         let mut clients = Vec::new();
         if crate::compression::is_in(self.plan.system.seed) {
             clients.push(self.spawn(dice, crate::compression::switch));
+            clients.push(self.spawn(dice, crate::compression::use_values));
         }
         let Some(kubernetes) = self.plan.kubernetes else { return clients };
 

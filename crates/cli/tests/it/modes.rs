@@ -54,11 +54,43 @@ fn the_advice_on_sizes_fails_no_check() {
         client.info("cache", "curve_status") == "ok"
             && client.info("cache", "compressed_values") == "5000"
     });
-    let raw_size = "Strings of 2.38M are compressed";
+    let raw_size = "Values of 2.38M are compressed";
     cli(&server, "--sizing").ends(0, &["100.0 %  maxmemory 16mb", "allkeys-adaptive", raw_size]);
     cli(&server, "--doctor").ends(0, &[raw_size]);
     let check = cli(&server, &format!("--switch-check 127.0.0.1:{}", server.port()));
     assert!(check.output.contains(raw_size));
+}
+
+/// The cache holds about 170 of 400 pages, and would hold all of them compressed.
+#[test]
+fn a_cache_of_few_large_values_learns_the_hits_that_compression_would_give() {
+    const READ_THROUGH: &str = "for _ = 1, 500 do local key = math.random(400) \
+        if not redis.call('GET', key) then return redis.call('SET', key, ARGV[1]) end end";
+
+    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    let page = include_str!("modes.rs").repeat(20)[..40_000].to_owned();
+    let empty: usize = client.info("memory", "used_memory").parse().unwrap();
+    client.line(&format!("CONFIG SET maxmemory {}", empty + 170 * page.len()));
+
+    ochre_testkit::raw::wait_until("the curve", || {
+        for _ in 0..500 {
+            client.cmd(&["EVAL", READ_THROUGH, "0", &page]);
+        }
+        client.shown("INFO cache").contains("curve_400")
+    });
+    cli(&server, "--sizing").ends(0, &["value-compression yes", "and hit at least"]);
+
+    let output = cli(&server, "--sizing --json").ends(0, &[]).output.clone();
+    let advice: serde_json::Value = serde_json::from_str(&output).unwrap();
+    assert!(advice["curve"][2]["hit_ratio"].as_f64().unwrap() < 0.6, "{advice}");
+    assert!(advice["compression_would_hit"].as_f64().unwrap() > 0.85, "{advice}");
+
+    client.line(&format!("CONFIG SET maxmemory {}", empty + 30 * page.len()));
+    ochre_testkit::raw::wait_until("too few keys", || {
+        client.info("cache", "curve_status") == "too-few-keys"
+    });
+    assert!(!cli(&server, "--sizing").ends(0, &["too few keys"]).output.contains("again later"));
 }
 
 #[test]

@@ -43,8 +43,8 @@ pub(super) const ROWS: &[Directive] = &[
         "value-compression",
         Kind::Bool,
         "no",
-        "Compress strings of 96 bytes to 32 KB in memory, with a dictionary that the server trains on \
-         its values.",
+        "Compress strings and hashes in memory while they are not in use, with a dictionary that the \
+         server trains on its values.",
     ),
     row(
         "maxmemory-samples",

@@ -108,7 +108,8 @@ impl Sum {
 
 fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, now_ms: UnixTime) {
     let db = shard.db(index);
-    let stored = db.stored(entry);
+    let mut decompressed = TextBuffer::default();
+    let stored = db.stored(entry).readable(&mut decompressed);
     let kind = type_of(&stored);
     let number: u32 = match kind {
         Type::String => 0,
@@ -153,7 +154,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
             for field in stored.hash().into_iter().flat_map(|hash| hash.iter(now)) {
                 let mut part = Sum::default();
                 part.mix(field.name.text(&mut buffer));
-                part.mix(field.value.text(&mut other));
+                part.mix(field.value.bytes(&mut TextBuffer::default()));
                 sum.xor(&part.0);
             }
         }

@@ -374,5 +374,5 @@ impl Drop for Exporter {
 /// value linked to other keys, because a command on one such key changes the others.
 fn can_follow(value: &ochre_types::value::Value) -> bool {
     use ochre_types::value::Value::Module;
-    value.heap_bytes() > LARGE && !matches!(value, Module(it) if !it.companions().is_empty())
+    value.original_bytes() > LARGE && !matches!(value, Module(it) if !it.companions().is_empty())
 }

@@ -13,7 +13,7 @@
 //! for frequent polling, and leaves this one out beyond [`KEYS_MAX`] keys. Streams and sketches
 //! have no line. Source: documentation of INFO of Redis 8.0.
 
-use ochre_keyspace::db::Db;
+use ochre_keyspace::db::{Db, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
@@ -137,7 +137,8 @@ fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
     if let Some(text) = db.text(entry) {
         return Some((0, text.length()));
     }
-    let stored = db.stored(entry);
+    let mut buffer = TextBuffer::default();
+    let stored = db.stored(entry).readable(&mut buffer);
     let list = || stored.list().map(|list| (1, list.len()));
     let set = || stored.set().map(|set| (2, set.len()));
     let zset = || stored.zset().map(|zset| (3, zset.len()));

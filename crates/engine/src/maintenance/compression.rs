@@ -1,8 +1,9 @@
-//! Runs the rounds of [`training`] on a temporary thread, and estimates what compression would save.
+//! Runs the rounds of training and the regular cooling on temporary threads, and estimates what
+//! compression would save.
 //!
-//! The thread never waits for a lock, and gives up when a load or a shutdown begins.
+//! The threads never wait for a lock, and give up when a load or a shutdown begins.
 //!
-//! Strings take their full size until the first round has ended. So during that round, a server above
+//! Values take their full size until the first round has ended. So during that round, a server above
 //! `maxmemory` lets its writers wait, and neither evicts nor refuses.
 
 use std::cell::Cell;
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use ochre_base::clock::{SteadyTime, Ticks};
 use ochre_base::pacer::Pace;
-use ochre_keyspace::compression::training::{self, Store};
+use ochre_keyspace::compression::cooling::Urgency;
+use ochre_keyspace::compression::training::Store;
+use ochre_keyspace::compression::{Window, estimate_savings};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
 
@@ -19,7 +22,7 @@ use crate::engine::Engine;
 use crate::state::compressor::Estimate;
 use crate::state::mailbox::Message;
 
-/// The share of the strings' memory that a new dictionary must save.
+/// The share of the values' memory that a new dictionary must save.
 const GAIN_MIN: f64 = 0.1;
 /// The thread runs for a tenth of the time, but rests for a minute at most.
 const PACE: Pace =
@@ -54,6 +57,10 @@ impl Store for Background {
         self.engine.host.has_room(bytes + unused.min(GROWTH_MAX) + BUFFER_BYTES)
     }
 
+    fn window(&self) -> Window {
+        Window::of(self.engine.host.now().steady_ms)
+    }
+
     fn visit<R>(&self, id: ShardId, mut visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
         let engine = self.engine;
         let mut has_time = engine.host.ticks_ns() < self.slept_at_ns.get() + STRETCH_NS;
@@ -66,6 +73,52 @@ impl Store for Background {
             has_time = true;
         }
         None
+    }
+}
+
+/// The server's shards, as a thread visits them between two commands. It skips those that are busy.
+pub(super) struct Foreground(pub(super) &'static Engine);
+
+impl Store for Foreground {
+    fn count(&self) -> ShardId {
+        self.0.shards.ids().end
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        self.0.host.has_room(bytes)
+    }
+
+    fn window(&self) -> Window {
+        Window::of(self.0.host.now().steady_ms)
+    }
+
+    fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
+        self.0.shards.visit_soon(id, visit).ok()
+    }
+}
+
+/// Starts the compression of the keys that have cooled. Call it once a second.
+///
+/// It has a thread of its own, because a round may take minutes. It needs no pace, because it does only
+/// the work that writers have left undone.
+pub fn start_cooling(engine: &'static Engine) {
+    let compression = &engine.shards.compression;
+    let is_cooling = &engine.compressor.is_cooling;
+    if !compression.has_raw_keys(Urgency::Regular)
+        || engine.loading.is_on()
+        || is_cooling.swap(true, SeqCst)
+    {
+        return;
+    }
+
+    let run = move || {
+        let store = Background { engine, slept_at_ns: engine.host.ticks_ns().into() };
+        compression.cool(&store, Urgency::Regular, || false);
+        is_cooling.store(false, SeqCst);
+    };
+    if let Err(error) = engine.host.spawn_blocking("cooling", Box::new(run)) {
+        engine.host.log(&format!("Cannot start the thread that compresses cold keys: {error}"));
+        is_cooling.store(false, SeqCst);
     }
 }
 
@@ -102,8 +155,7 @@ pub(crate) fn estimate(
     let known = engine.compressor.estimate.lock().filter(|it| it.keys.abs_diff(keys) <= keys / 4);
     if known.is_none_or(|it| now_ms - it.at_ms > ESTIMATE_AGE_MS) {
         start(engine, false, move |store, seed| {
-            let estimate =
-                Estimate { bytes: training::estimate_savings(store, seed), keys, at_ms: now_ms };
+            let estimate = Estimate { bytes: estimate_savings(store, seed), keys, at_ms: now_ms };
             *engine.compressor.estimate.lock() = (!engine.loading.is_on()).then_some(estimate);
         });
     }

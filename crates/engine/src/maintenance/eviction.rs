@@ -7,10 +7,11 @@ use ochre_base::memory::{self, Working};
 use ochre_command::Key;
 use ochre_command::data::Class;
 use ochre_keyspace::admission::Refusal;
+use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::curve::Cache;
 use ochre_keyspace::evict::{Order, Victim};
 
-use super::compression;
+use super::compression::{self, Foreground};
 use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::state::pause::Pause;
@@ -34,8 +35,8 @@ pub enum Room {
     Full,
 }
 
-/// Evicts keys until memory is below `maxmemory` or the time budget runs out. Fails if the keys to
-/// evict are in use. Call `Worker::enter` first.
+/// Compresses and then evicts keys, until memory is below `maxmemory` or the time budget runs out. Fails
+/// if the keys to evict are in use. Call `Worker::enter` first.
 ///
 /// A large command is about to store `new_bytes`, and frees as much even after the time budget.
 /// Otherwise large values would outrun the eviction of small ones.
@@ -45,7 +46,6 @@ pub fn make_room(
     worker: &mut Worker,
     new_bytes: usize,
 ) -> Result<Room, Refusal> {
-    let limit = worker.runtime.maxmemory;
     if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // A replica leaves eviction to its primary.
         return Ok(Room::Enough);
@@ -58,6 +58,9 @@ pub fn make_room(
         return Ok(Room::Suspended);
     }
 
+    if let Some(room) = cool(engine, worker, Urgency::BeforeEviction) {
+        return Ok(room);
+    }
     let start = engine.host.ticks_ns();
     if engine.compressor.will_free_memory(&engine.shards.compression, start) {
         compression::start_round(engine);
@@ -66,7 +69,7 @@ pub fn make_room(
 
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
     if !evicts || worker.runtime.settings.import_mode {
-        return Ok(verdict_without_victim(limit));
+        return Ok(verdict_without_victim(engine, worker));
     }
 
     let order = order_of(worker);
@@ -81,7 +84,7 @@ pub fn make_room(
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
                 Ok(Some(victim)) => victim,
-                Ok(None) => break Ok(verdict_without_victim(limit)),
+                Ok(None) => break Ok(verdict_without_victim(engine, worker)),
                 Err(refusal) => break Err(refusal),
             };
 
@@ -146,11 +149,16 @@ fn order_of(worker: &Worker) -> Order {
     }
 }
 
-/// Tells the miss-ratio curve about the cache. Call it once a second.
-pub fn tune_curve(engine: &Engine, worker: &Worker) {
+/// The bytes that count against `maxmemory` apart from the keys.
+pub(crate) fn empty_bytes(engine: &Engine) -> usize {
     /// The memory of a shard apart from its keys, which the figure from the start lacks.
     const SHARD_BYTES: usize = 2 << 10;
 
+    engine.host.facts().startup_memory + SHARD_BYTES * engine.shards.count()
+}
+
+/// Tells the miss-ratio curve about the cache. Call it once a second.
+pub fn tune_curve(engine: &Engine, worker: &Worker) {
     if !engine.shards.curve.is_wanted() {
         return;
     }
@@ -167,8 +175,7 @@ pub fn tune_curve(engine: &Engine, worker: &Worker) {
 
     // Keys with and without a TTL are taken to have the same mean size.
     let counted = memory::counted();
-    let empty_bytes = engine.host.facts().startup_memory + SHARD_BYTES * engine.shards.count();
-    let data_bytes = counted.saturating_sub(empty_bytes);
+    let data_bytes = counted.saturating_sub(empty_bytes(engine));
     let evictable_bytes = data_bytes / counts.keys().max(1) * keys;
 
     engine.shards.curve.tune(&Cache {
@@ -181,9 +188,45 @@ pub fn tune_curve(engine: &Engine, worker: &Worker) {
     });
 }
 
-/// Only the exact sum may refuse a write.
-fn verdict_without_victim(limit: usize) -> Room {
-    if memory::counted() <= limit { Room::Enough } else { Room::Full }
+/// Compresses raw keys until memory is below `maxmemory` or the time budget runs out. Returns `None` if
+/// that was not enough, and none is left that can be had now.
+///
+/// Unlike after an eviction, a write does not proceed when the time is up. Its value may not shrink, and
+/// a pipeline of such writes would never be refused.
+fn cool(engine: &'static Engine, worker: &mut Worker, urgency: Urgency) -> Option<Room> {
+    let compression = &engine.shards.compression;
+    if !compression.is_on() || !compression.has_raw_keys(urgency) {
+        return None;
+    }
+
+    let start = engine.host.ticks_ns();
+    let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
+    let is_enough = || !worker.is_over_maxmemory() || engine.host.ticks_ns() - start > timeout;
+    let has_stopped = compression.cool(&Foreground(engine), urgency, is_enough);
+
+    if worker.is_over_maxmemory() {
+        (has_stopped && compression.has_raw_keys(urgency)).then_some(Room::Compressing)
+    } else {
+        Some(Room::Enough)
+    }
+}
+
+/// Compresses even the hot keys, and refuses writes if that does not help.
+fn verdict_without_victim(engine: &'static Engine, worker: &mut Worker) -> Room {
+    if let Some(room) = cool(engine, worker, Urgency::BeforeRefusal) {
+        return room;
+    }
+
+    let compression = &engine.shards.compression;
+    // Only the exact sum may refuse a write.
+    if memory::counted() <= worker.runtime.maxmemory {
+        Room::Enough
+    } else if compression.is_on() && compression.has_raw_keys(Urgency::BeforeEviction) {
+        // Cooling has skipped a busy shard.
+        Room::Compressing
+    } else {
+        Room::Full
+    }
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited

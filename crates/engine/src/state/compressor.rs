@@ -12,6 +12,8 @@ use ochre_os::sync::Mutex;
 pub(crate) struct Compressor {
     /// The thread is running.
     pub(crate) is_running: AtomicBool,
+    /// The thread `cooling` is running.
+    pub(crate) is_cooling: AtomicBool,
     /// The rest between two runs of the thread.
     pub(crate) pacer: Mutex<Pacer>,
     /// The monotonic time until which writers wait for the first round; 0 if none runs.
@@ -37,7 +39,7 @@ impl Compressor {
 /// An estimate of what compression would save.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Estimate {
-    /// `None` if there are too few strings to tell.
+    /// `None` if there are too few values to tell.
     pub(crate) bytes: Option<usize>,
     /// The number of keys, and the steady time in milliseconds, at which it was asked for.
     pub(crate) keys: usize,

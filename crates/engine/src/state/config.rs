@@ -144,6 +144,7 @@ impl RuntimeConfig {
     pub(crate) fn configure(&self, shards: &Shards) {
         ochre_base::memory::set_limit(self.maxmemory);
         shards.model.set_capacity(self.maxmemory);
+        shards.compression.set_limit(self.maxmemory, self.evicts());
         shards.compression.switch(self.settings.value_compression);
     }
 }

@@ -22,8 +22,8 @@ pub const FAILOVER: Reason = reason("failover", Broadcast, After(1000));
 pub const SHUTDOWN: Reason = reason("shutdown", Broadcast, After(1000));
 /// The server is between two roles, so it can neither run the command nor redirect it.
 pub const ROLE_CHANGE: Reason = reason("role-change", Broadcast, After(10));
-/// Memory is full, and the first round of compression is expected to free some.
-pub const COMPRESSION: Reason = reason("compression", Broadcast, After(100));
+/// Memory is full, and compression is expected to free some. Each attempt compresses a few more keys.
+pub const COMPRESSION: Reason = reason("compression", Broadcast, After(2));
 /// A key or a slot of the command is on its way to another server.
 pub const MIGRATION: Reason = reason("migration", Broadcast, After(100));
 /// The command would move keys or a slot, while a query of the whole cluster has frozen such moves.

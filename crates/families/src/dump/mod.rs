@@ -83,7 +83,12 @@ pub fn value_ref<'a>(stored: &Stored<'a>, buffer: &'a mut TextBuffer) -> ValueRe
     match *stored {
         Stored::Object(value) => ValueRef::from(value),
         Stored::Inline(Kind::Bytes | Kind::RawBytes, bytes) => ValueRef::Text(bytes),
-        Stored::Compressed(value) => ValueRef::Text(Text::Compressed(value).bytes(buffer)),
+        Stored::Compressed(value) if Kind::inside(value) == Kind::Bytes => {
+            ValueRef::Text(Text::Compressed(value).bytes(buffer))
+        }
+        Stored::Compressed(_) => {
+            ValueRef::Hash(stored.readable(buffer).hash().expect("it is no string"))
+        }
         Stored::Inline(Kind::Int, bytes) => ValueRef::Int(integer(bytes)),
         Stored::Inline(_, bytes) => {
             if let Some(hash) = stored.hash() {
@@ -194,7 +199,7 @@ pub fn rebuild(
 pub fn new_value(value: LoadedValue, text: &mut Vec<u8>) -> NewValue<'_> {
     match value {
         LoadedValue::Int(n) => NewValue::Int(n),
-        LoadedValue::Text(bytes) if bytes.len() > *compression::LENGTHS.end() => {
+        LoadedValue::Text(bytes) if bytes.len() > compression::SHORT_MAX => {
             NewValue::Whole(Value::Str(Arc::new(bytes)))
         }
         LoadedValue::Text(bytes) => {
@@ -211,7 +216,12 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
     match ctx.data.stored(key) {
         Some(stored) => {
             // The buffer gets its whole size at once, because one that grows needs three times as much.
-            let size = if let Stored::Object(value) = stored { value.heap_bytes() } else { 0 };
+            let size = match stored {
+                Stored::Object(value) => value.original_bytes(),
+                // The string is decompressed first.
+                Stored::Compressed(value) => 2 * value.length(),
+                Stored::Inline(..) => 0,
+            };
             let capacity = size + size / 8;
             token::reserve(capacity)?;
             ctx.reply.owned_bulk(payload_with_capacity(&stored, env, Form::Own, capacity));

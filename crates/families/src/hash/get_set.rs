@@ -19,7 +19,8 @@ use super::{
     GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, hash_mut, hash_view, log_values,
     new_hash, now_ms, read_hash,
 };
-use crate::collection::{self, write_entry};
+use crate::collection::{self};
+use crate::string;
 use crate::subkey::expire::{NUMFIELDS, TimeForm, options_and_subkeys, subkeys_at_two};
 use crate::subkey::mistakes::Form;
 use crate::subkey::{Holder, as_field_time};
@@ -167,7 +168,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
     if let Some(hash) = ctx.data.peek(key).map(hash_view).transpose()? {
         // A field may be named many times.
         let values = fields.iter().filter_map(|field| hash.value(field, now));
-        token::reserve(values.map(|value| value.text(&mut [0; 20]).len()).sum())?;
+        token::reserve(values.map(|value| value.length()).sum())?;
     }
     let at = Holder::Hash.explain(ctx, Form::Get, options.time(ctx))?;
     let is_past = at.is_some_and(|at| at <= ctx.expiry_now());
@@ -183,7 +184,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
                     reply.null();
                     continue;
                 }
-                Some(value) => write_entry(reply, value),
+                Some(value) => string::write(reply, value),
             }
             let changed = match at {
                 Some(_) if is_past => hash.take(field).is_some(),
@@ -405,7 +406,7 @@ fn hgetdel(ctx: &mut Ctx<'_>) -> Result {
                     reply.null();
                     expired.push(field);
                 }
-                Some(found) => write_entry(reply, found.value),
+                Some(found) => string::write(reply, found.value),
             }
             hash.take(field);
             gone.push(field);

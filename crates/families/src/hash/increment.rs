@@ -10,6 +10,7 @@ use ochre_command::args;
 use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Group, KeySpec};
+use ochre_keyspace::db::TextBuffer;
 
 use super::{GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, now_ms};
 use crate::subkey::Holder;
@@ -72,7 +73,7 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
         if let Some(old) = hash.view().find_any(field) {
             before = Before::of(old.expire_at_ms, now);
             if before != Before::Expired {
-                let old = old.value.to_int().ok_or(NOT_INTEGER)?;
+                let old = old.value.integer().ok_or(NOT_INTEGER)?;
                 sum = old.checked_add(increment).ok_or(outcome::OVERFLOW)?;
             }
         }
@@ -119,7 +120,8 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
         if let Some(old) = hash.view().find_any(field) {
             before = Before::of(old.expire_at_ms, now);
             if before != Before::Expired {
-                let old = LongDouble::parse(old.value.text(&mut [0; 20])).ok_or(NOT_FLOAT)?;
+                let old = LongDouble::parse(old.value.bytes(&mut TextBuffer::default()))
+                    .ok_or(NOT_FLOAT)?;
                 sum = old.checked_add(increment).ok_or(TOO_LARGE)?;
             }
         }

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::{READ_FAST, READS, now_ms, read_hash};
 use crate::collection::{self, Sample, ScanOptions, write_entry};
+use crate::string;
 
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
@@ -95,7 +96,7 @@ fn hget(ctx: &mut Ctx<'_>) -> Result {
     let hash = read_hash(&mut ctx.data, key)?;
     match hash.and_then(|hash| hash.value(ctx.args[2], now)) {
         None => ctx.reply.null(),
-        Some(value) => write_entry(&mut ctx.reply, value),
+        Some(value) => string::write(&mut ctx.reply, value),
     }
     Ok(())
 }
@@ -119,7 +120,7 @@ pub(super) fn write_values(
     for field in fields {
         match hash.and_then(|hash| hash.value(field, now)) {
             None => reply.null(),
-            Some(value) => write_entry(reply, value),
+            Some(value) => string::write(reply, value),
         }
     }
 }
@@ -138,7 +139,7 @@ fn hstrlen(ctx: &mut Ctx<'_>) -> Result {
     let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     let value = hash.and_then(|hash| hash.value(ctx.args[2], now));
-    ctx.reply.integer(value.map_or(0, |value| value.len() as i64));
+    ctx.reply.integer(value.map_or(0, |value| value.length() as i64));
     Ok(())
 }
 
@@ -164,7 +165,7 @@ fn hvals(ctx: &mut Ctx<'_>) -> Result {
     let now = now_ms(ctx);
     let hash = read_hash(&mut ctx.data, key)?;
     write_column(&mut ctx.reply, hash, now, |reply, field| {
-        write_entry(reply, field.value);
+        string::write(reply, field.value);
     });
     Ok(())
 }
@@ -214,7 +215,7 @@ fn hgetall(ctx: &mut Ctx<'_>) -> Result {
     let mut count = 0;
     let mut write = |reply: &mut Reply<'_>, field: Field<'_>| {
         write_entry(reply, field.name);
-        write_entry(reply, field.value);
+        string::write(reply, field.value);
         count += 1;
     };
 
@@ -290,7 +291,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         write_entry(reply, field.name);
         count += 1;
         if with_values {
-            write_entry(reply, field.value);
+            string::write(reply, field.value);
             if !pairs_apart {
                 count += 1;
             }
@@ -335,7 +336,7 @@ fn hscan(ctx: &mut Ctx<'_>) -> Result {
     for field in found {
         write_entry(reply, field.name);
         if !options.names_only {
-            write_entry(reply, field.value);
+            string::write(reply, field.value);
         }
     }
     Ok(())

@@ -67,7 +67,7 @@ impl<'a> Pattern<'a> {
         let now = data.env.expiry_now.as_millis().max(0) as u64;
         let hash = data.stored(key).and_then(|stored| crate::hash::hash_view(stored).ok());
         let Some(value) = hash.and_then(|hash| hash.value(field, now)) else { return false };
-        value.append_to(out);
+        out.extend_from_slice(value.bytes(&mut TextBuffer::default()));
         true
     }
 }

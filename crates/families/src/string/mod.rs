@@ -21,9 +21,9 @@ pub mod set;
 /// Minimum size in bytes of a value that is sent without copying.
 const SHARED_MIN: usize = 16 * 1024;
 
-/// Writes a string to the reply.
+/// Writes a string, or the value of a field, to the reply.
 #[inline]
-fn write(reply: &mut Reply<'_>, text: Text<'_>) {
+pub(crate) fn write(reply: &mut Reply<'_>, text: Text<'_>) {
     match text {
         Text::Bytes(bytes) => reply.bulk(bytes),
         Text::Int(n) => reply.bulk_i64(n),
@@ -34,5 +34,8 @@ fn write(reply: &mut Reply<'_>, text: Text<'_>) {
 
 #[inline(never)]
 fn write_copy(reply: &mut Reply<'_>, text: Text<'_>) {
-    reply.bulk(text.bytes(&mut TextBuffer::default()));
+    match text {
+        Text::Compressed(value) => reply.built_bulk(value.length(), || value.to_vec()),
+        _ => reply.bulk(text.bytes(&mut TextBuffer::default())),
+    }
 }

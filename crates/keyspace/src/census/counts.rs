@@ -4,7 +4,6 @@ use ochre_base::clock::UnixTime;
 use ochre_base::slot_set::SlotSet;
 use smallvec::SmallVec;
 
-use crate::compression::Sizes;
 use crate::db::Db;
 use crate::shard::{DbIndex, Shard};
 
@@ -30,8 +29,6 @@ pub struct KeyCounts {
     pub table_bytes: usize,
     /// Free bytes in the arenas.
     pub arena_free: usize,
-    /// The compressed strings.
-    pub compressed: Sizes,
 }
 
 /// The counts of one database.
@@ -147,8 +144,6 @@ impl KeyCounts {
         counts.awaited_deletions = if shard.has_waiters() { shard.keys_missed() } else { 0 };
         counts.table_bytes = shard.dbs().map(|(_, db)| db.table().heap_bytes()).sum();
         counts.arena_free = shard.dbs().map(|(_, db)| db.free_bytes()).sum();
-        let sizes = shard.dbs().flat_map(|(_, db)| db.dictionaries.sizes());
-        counts.compressed = sizes.fold(Sizes::default(), Sizes::plus);
         for counted in &mut counts.dbs {
             let db = shard.db(counted.index);
             counted.table_bytes = db.table().heap_bytes();
@@ -181,9 +176,6 @@ impl KeyCounts {
         apply(&mut self.awaited_deletions, other.awaited_deletions);
         apply(&mut self.table_bytes, other.table_bytes);
         apply(&mut self.arena_free, other.arena_free);
-        apply(&mut self.compressed.values, other.compressed.values);
-        apply(&mut self.compressed.raw, other.compressed.raw);
-        apply(&mut self.compressed.stored, other.compressed.stored);
         for part in &other.dbs {
             let at = self.dbs.partition_point(|known| known.index < part.index);
             if self.dbs.get(at).is_none_or(|known| known.index != part.index) {

@@ -1,84 +1,61 @@
-//! Compression of strings that clients do not see (`value-compression`).
+//! Compression of strings and hashes that clients do not see (`value-compression`).
 //!
-//! A string is compressed when it is stored whole, and decompressed at each read. So a read changes no
-//! data. A change in place, such as APPEND, leaves the string raw. Files, DUMP and the replication
-//! stream get the original bytes, and no dictionary is ever stored.
+//! A string or a small hash is one zstd frame, and so is each long value of a large hash. A read
+//! decompresses into a buffer. Keys in use stay raw: [`cooling`] has that rule. Files, DUMP and the
+//! replication stream get the original bytes, and no dictionary is ever stored.
 //!
 //! **Invariants**
-//! - Whatever holds a compressed value holds its [`Dictionary`]: a database, a value on its way to another
-//!   key, or a snapshot ([`Pinned`]). A dictionary is freed with its last holder.
+//! - Whatever holds a compressed value holds its [`Dictionary`]: a database, a large hash, a value on its way
+//!   to another key, or a snapshot ([`Pinned`]). A dictionary is freed with its last holder.
 //! - Live dictionaries have different IDs. While all four are taken, no further one is trained.
 //! - A dictionary whose training began before a FLUSHALL is never used.
 //!
 //! [`training`] decides when to replace the dictionary. The registry's mutex is a leaf.
 
-mod dictionary;
+pub mod cooling;
+mod sample;
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
 pub mod training;
+pub(crate) mod warm;
 
 use std::cell::Cell;
-use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use ochre_base::padded::CachePadded;
 use ochre_os::sync::Mutex;
+pub use ochre_types::compression::{Compressed, Dictionary, Heat, SHORT_MAX, Sizes, Window};
+use ochre_types::compression::{DICTIONARIES_MAX, dictionary_id};
+use ochre_types::table::EntryRef;
 
-pub use self::dictionary::{Compressed, Dictionary};
+use self::cooling::Cooling;
+pub use self::sample::estimate_savings;
 use self::training::Schedule;
-use crate::db::{Db, NewValue, Stored};
+use crate::db::{Db, Key, Stored, Subject, TextBuffer};
 use crate::entry::{Entry, Kind};
 
-/// The lengths of the strings that are compressed, in bytes.
-pub const LENGTHS: RangeInclusive<usize> = 96..=32 << 10;
-const DICTIONARIES_MAX: usize = 4;
-/// After so many strings in a row that did not shrink, a thread tries only one in so many.
-const FAILURES_MAX: usize = 16;
 /// A thread reports its writes when they reach so many bytes.
 const REPORT_BYTES: usize = 64 << 10;
 
 thread_local! {
-    static FAILURES: Cell<usize> = const { Cell::new(0) };
     static UNREPORTED: Cell<Sizes> = const { Cell::new(Sizes { values: 0, raw: 0, stored: 0 }) };
 }
 
-/// The sizes of some strings.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Sizes {
-    /// Number of strings.
-    pub values: usize,
-    /// Their original length, in bytes.
-    pub raw: usize,
-    /// Their length in memory, in bytes.
-    pub stored: usize,
-}
-
-impl Sizes {
-    pub(crate) fn plus(self, other: Self) -> Self {
-        Self {
-            values: self.values + other.values,
-            raw: self.raw + other.raw,
-            stored: self.stored + other.stored,
-        }
-    }
-
-    fn ratio(self) -> f64 {
-        self.raw as f64 / self.stored.max(1) as f64
-    }
-}
-
 /// One server's compression.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Compression {
     is_on: AtomicBool,
     /// Rises with each new dictionary, switch and flush, under the registry's lock.
     version: AtomicU64,
     /// The version of the current dictionary; 0 without one.
     current_version: AtomicU64,
+    /// The bits of the ratio that the last training has found, as an `f64`.
+    sampled_ratio: AtomicU64,
     registry: CachePadded<Mutex<Registry>>,
     /// Held during a round of training. It comes before the shards.
     round: Mutex<()>,
+    cooling: Cooling,
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +74,20 @@ impl Registry {
 }
 
 impl Compression {
-    /// Whether new strings are compressed.
+    /// Compression that is off, for a keyspace with so many shards.
+    pub(crate) fn new(shards: usize) -> Self {
+        Self {
+            is_on: AtomicBool::new(false),
+            version: AtomicU64::new(0),
+            current_version: AtomicU64::new(0),
+            sampled_ratio: AtomicU64::new(0),
+            registry: CachePadded::default(),
+            round: Mutex::default(),
+            cooling: Cooling::new(shards),
+        }
+    }
+
+    /// Whether new values are compressed.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on.load(Relaxed)
@@ -147,7 +137,7 @@ impl Compression {
         registry.current = dictionary;
     }
 
-    /// Whether there is a dictionary for new strings.
+    /// Whether there is a dictionary for new values.
     pub fn has_dictionary(&self) -> bool {
         self.current_version.load(Relaxed) != 0
     }
@@ -164,50 +154,54 @@ impl Compression {
         Pinned(self.registry.lock().by_id.each_ref().map(Weak::upgrade))
     }
 
-    /// Compresses a value if that is on and worth it. The caller must put the value into `db` next.
-    #[inline(always)]
-    pub fn prepare(&self, db: &mut Db, value: &mut NewValue<'_>) {
-        if let NewValue::Text(text) = *value
-            && LENGTHS.contains(&text.len())
-            && self.is_on()
-            && let Some(stored) = self.compress_counted(db, text)
-        {
-            *value = NewValue::Compressed(stored);
-        }
+    /// The memory that a key will take once it has cooled, in bytes. For a key that is raw for now, that is
+    /// a guess from the last training's sample.
+    pub fn lasting_bytes(&self, db: &Db, key: Key<'_>, entry: &Entry<'_>) -> usize {
+        let bytes = db.quick_bytes(entry);
+        let original = match db.subject(entry).filter(|_| db.warm.contains(key.hash)) {
+            Some(Subject::Whole(_, text)) if text.compressed().is_none() => bytes,
+            Some(Subject::Table(table)) => bytes + table.compressed_sizes().saved(),
+            _ => return bytes,
+        };
+
+        let ratio = f64::from_bits(self.sampled_ratio.load(Relaxed)).max(1.0);
+        bytes.min((original as f64 / ratio) as usize)
     }
 
-    #[inline(never)]
-    fn compress_counted(&self, db: &mut Db, text: &[u8]) -> Option<Vec<u8>> {
-        let failures = FAILURES.replace(FAILURES.get() + 1);
-        let is_tried = failures < FAILURES_MAX || failures.is_multiple_of(FAILURES_MAX);
-        let compressed = if is_tried { self.compress(db, text) } else { None };
-        if compressed.is_some() {
-            FAILURES.set(0);
-        }
+    /// Compresses a raw string or small hash under its shard's lock. Returns false if it stays raw.
+    fn compress_now(
+        &self,
+        db: &mut Db,
+        key: Key<'_>,
+        slot: EntryRef,
+        heat: Heat,
+        dictionary: Option<Arc<Dictionary>>,
+    ) -> bool {
+        let Some(Subject::Whole(kind, text)) = db.subject(&db.entry(slot)) else { return false };
+        let raw = text.length();
+        let stored =
+            dictionary.as_ref().and_then(|it| it.compress(text.bytes(&mut TextBuffer::default())));
+        self.report(Sizes { values: 1, raw, stored: stored.as_ref().map_or(raw, Vec::len) });
 
-        let stored = compressed.as_ref().map_or(text.len(), Vec::len);
-        let unreported = UNREPORTED.take().plus(Sizes { values: 1, raw: text.len(), stored });
+        let Some((dictionary, stored)) = dictionary.zip(stored) else { return false };
+        db.replace_by_compressed(key, slot, kind, heat, &dictionary, stored);
+        true
+    }
+
+    fn current_for(&self, db: &Db) -> Option<Arc<Dictionary>> {
+        // Usually the database holds the dictionary already, and writers share no lock.
+        let held = db.dictionaries.with_version(self.current_version.load(Relaxed));
+        held.cloned().or_else(|| self.current())
+    }
+
+    /// Tells the schedule of the trainings how a written value has shrunk.
+    fn report(&self, sizes: Sizes) {
+        let unreported = UNREPORTED.take().plus(sizes);
         if unreported.raw < REPORT_BYTES {
             UNREPORTED.set(unreported);
         } else {
             self.registry.lock().schedule.note_writes(unreported);
         }
-        compressed
-    }
-
-    fn compress(&self, db: &mut Db, text: &[u8]) -> Option<Vec<u8>> {
-        // Usually the database holds the dictionary already, and writers share no lock.
-        if let Some(dictionary) = db.dictionaries.with_version(self.current_version.load(Relaxed)) {
-            return dictionary.compress(text);
-        }
-
-        let Some(dictionary) = self.current() else {
-            FAILURES.set(0);
-            return None;
-        };
-        let stored = dictionary.compress(text)?;
-        db.dictionaries.hold(&dictionary);
-        Some(stored)
     }
 }
 
@@ -221,12 +215,17 @@ impl Pinned {
         self.0.iter().flatten().count()
     }
 
+    /// The sizes of all values that the dictionaries have compressed, now.
+    pub fn sizes(&self) -> Sizes {
+        self.0.iter().flatten().map(|it| it.sizes()).fold(Sizes::default(), Sizes::plus)
+    }
+
     /// The value of a copy of an inline entry of that moment.
     pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
         if entry.kind != Kind::Compressed {
             return Stored::Inline(entry.kind, entry.value);
         }
-        let dictionary = self.0[usize::from(entry.value[0])].as_ref();
+        let dictionary = self.0[usize::from(dictionary_id(entry.value))].as_ref();
         let dictionary = dictionary.expect("the dictionaries of a cut are pinned");
         Stored::Compressed(Compressed { dictionary, stored: entry.value })
     }

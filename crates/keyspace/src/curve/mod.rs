@@ -25,8 +25,8 @@ use ochre_base::memory::{self, Uncounted, Working};
 use ochre_base::padded::CachePadded;
 use ochre_os::sync::Mutex;
 
-pub use self::prediction::Point;
 use self::prediction::Prediction;
+pub use self::prediction::{Point, hit_ratio_at};
 use crate::evict::Order;
 use crate::shard::DbIndex;
 
@@ -34,10 +34,12 @@ use crate::shard::DbIndex;
 pub const RESIDENTS_MAX: usize = 32_000;
 /// The number of watched keys that the real cache holds.
 const WATCHED: f64 = 2000.0;
-/// The largest share of watched keys. It bounds the cost in a cache with few keys.
+/// The largest share of watched keys, if they are small. It bounds the cost in a cache with few keys.
 const RATE_MAX: f64 = 1.0 / 8.0;
-/// A cache with fewer keys gets no curve.
-const KEYS_MIN: usize = 2000;
+/// The mean size from which all keys may be watched, in bytes. Using such a key costs far more than that.
+const LARGE_KEY_BYTES: f64 = 8192.0;
+/// A cache with fewer watched keys gets no curve.
+const WATCHED_MIN: f64 = 100.0;
 /// An observer reports at the latest after so many events, or lookups.
 const EVENTS_MAX: usize = 256;
 const LOOKUPS_MAX: u64 = 1 << 16;
@@ -85,7 +87,9 @@ impl Cache {
     fn rate(&self) -> f64 {
         let room = self.maxmemory.saturating_sub(self.fixed_bytes) as f64;
         let growth = (room / self.evictable_bytes.max(1) as f64).clamp(1.0, 4.0);
-        (WATCHED / (self.keys as f64 * growth)).min(RATE_MAX)
+        let mean_bytes = self.evictable_bytes as f64 / self.keys.max(1) as f64;
+        let rate_max = (mean_bytes / LARGE_KEY_BYTES).clamp(RATE_MAX, 1.0);
+        (WATCHED / (self.keys as f64 * growth)).min(rate_max)
     }
 }
 
@@ -95,6 +99,7 @@ pub struct Curve {
     /// Keys whose hash bits are below it are watched; 0 without a prediction.
     threshold: AtomicU32,
     is_wanted: AtomicBool,
+    lacks_keys: AtomicBool,
     state: CachePadded<Mutex<State>>,
 }
 
@@ -114,7 +119,9 @@ impl Curve {
 
     /// Follows the real cache. Call it once a second.
     pub fn tune(&self, cache: &Cache) {
-        if cache.keys < KEYS_MIN {
+        let lacks_keys = cache.keys as f64 * cache.rate() < WATCHED_MIN;
+        self.lacks_keys.store(lacks_keys, Relaxed);
+        if lacks_keys {
             return self.reset();
         }
         self.change(&mut self.state.lock(), |prediction| {
@@ -128,6 +135,11 @@ impl Curve {
         if self.threshold.load(Relaxed) > 0 {
             self.change(&mut self.state.lock(), |prediction| *prediction = None);
         }
+    }
+
+    /// Whether the cache had too few keys for a curve at the last [`Curve::tune`].
+    pub fn lacks_keys(&self) -> bool {
+        self.lacks_keys.load(Relaxed)
     }
 
     /// Whether [`Curve::points`] has ever been called. Until then, the curve should cost nothing.

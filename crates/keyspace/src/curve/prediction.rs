@@ -33,6 +33,19 @@ pub struct Point {
     pub adaptive_hit_ratio: f64,
 }
 
+/// The hit ratio under the present policy at a `maxmemory` between two points. Beyond the last point, it is
+/// the ratio of that one, and so a lower bound.
+pub fn hit_ratio_at(points: &[Point], maxmemory: usize) -> Option<f64> {
+    let below = points.iter().rfind(|it| it.maxmemory <= maxmemory)?;
+    let Some(above) = points.iter().find(|it| it.maxmemory > maxmemory) else {
+        return Some(below.hit_ratio);
+    };
+
+    // Each point has twice the size of the one before.
+    let share = (maxmemory as f64 / below.maxmemory as f64).log2();
+    Some(below.hit_ratio + share * (above.hit_ratio - below.hit_ratio))
+}
+
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     real_lookups: f64,

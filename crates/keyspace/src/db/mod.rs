@@ -19,7 +19,6 @@ mod due;
 mod labels;
 mod prefetching;
 mod slots;
-mod text;
 mod walk;
 
 use std::sync::Arc;
@@ -28,11 +27,12 @@ use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
+use ochre_types::compression::{Compressed, Dictionaries, Dictionary};
 use ochre_types::pool::Pool;
 use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
 
-use crate::compression::{Compressed, Dictionary};
+use crate::compression::warm::WarmKeys;
 use crate::entry::{
     Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access, set_blessed, set_kind,
 };
@@ -40,9 +40,10 @@ use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
 use crate::snapshot::{Opens, Ticket, Walk};
 
+pub(crate) use compressed::{Piece, Subject};
 pub use defrag::{DbCursor, Defragged};
+pub use ochre_types::text::{Text, TextBuffer};
 use slots::SlotCounts;
-pub use text::{Text, TextBuffer};
 
 /// Maximum size of an inline string, in bytes.
 pub const INLINE_STRING_MAX: usize = 1536;
@@ -82,8 +83,6 @@ pub enum NewValue<'a> {
     Whole(Value),
     /// A value moved from another key, in its stored form.
     Detached(Detached),
-    /// A string from [`crate::compression::Compression::prepare`], whose dictionary the database holds.
-    Compressed(Vec<u8>),
 }
 
 /// A value removed from its key, in its stored form.
@@ -91,7 +90,7 @@ pub enum NewValue<'a> {
 pub enum Detached {
     /// A small value: its kind and its bytes.
     Inline(Kind, Vec<u8>),
-    /// A compressed string with its dictionary.
+    /// A compressed string or small hash, with its dictionary.
     Compressed(Arc<Dictionary>, Vec<u8>),
     /// A large value, stored outside its entry.
     Object(Value),
@@ -117,7 +116,7 @@ pub struct TakenValue {
 pub enum Stored<'a> {
     /// A small value in its entry.
     Inline(Kind, &'a [u8]),
-    /// A compressed string.
+    /// A compressed string or small hash.
     Compressed(Compressed<'a>),
     /// A large value, stored outside its entry.
     Object(&'a Value),
@@ -154,7 +153,8 @@ pub struct Db {
     field_expiries: FieldExpiries,
     labels: labels::Labels,
     blessed: blessed::Counts,
-    pub(crate) dictionaries: compressed::Dictionaries,
+    pub(crate) dictionaries: Dictionaries,
+    pub(crate) warm: WarmKeys,
     /// The value of the snapshot bit in entries that the last snapshot has copied, or that were
     /// created after it began.
     mark: bool,
@@ -176,7 +176,8 @@ impl Default for Db {
             field_expiries: FieldExpiries::default(),
             labels: labels::Labels::default(),
             blessed: blessed::Counts::default(),
-            dictionaries: compressed::Dictionaries::default(),
+            dictionaries: Dictionaries::default(),
+            warm: WarmKeys::default(),
             mark: false,
             walk: None,
             opens: None,
@@ -261,7 +262,10 @@ impl Db {
         match entry.kind {
             Kind::Bytes | Kind::RawBytes => Some(Text::Bytes(entry.value)),
             Kind::Int => Some(Text::Int(int_value(entry.value))),
-            Kind::Compressed => Some(Text::Compressed(self.dictionaries.view(entry.value))),
+            Kind::Compressed => {
+                let value = self.dictionaries.view(entry.value);
+                (Kind::inside(value) == Kind::Bytes).then_some(Text::Compressed(value))
+            }
             Kind::Object => match self.stored(entry) {
                 Stored::Object(Value::Str(blob)) => Some(Text::Blob(blob)),
                 _ => None,
@@ -300,10 +304,15 @@ impl Db {
             NewValue::Whole(value) | NewValue::Detached(Detached::Object(value)) => {
                 return self.put_whole(key, slot, value, expiry, access);
             }
-            NewValue::Compressed(stored) => {
-                return self.put_compressed(key, slot, &stored, expiry, access);
-            }
             NewValue::Detached(Detached::Compressed(dictionary, stored)) => {
+                let value = Compressed { dictionary: &dictionary, stored: &stored };
+                if let kind @ Kind::HashEx(_) = Kind::inside(value) {
+                    note_fields(
+                        &mut self.field_expiries,
+                        key.name,
+                        &from_inline(kind, value.to_vec()),
+                    );
+                }
                 self.dictionaries.hold(&dictionary);
                 return self.put_compressed(key, slot, &stored, expiry, access);
             }
@@ -508,8 +517,8 @@ impl Db {
         set_access(self.arena.bytes_mut(block), access);
     }
 
-    /// Edits the non-string value at `slot` in its general form. Deletes the key if the collection
-    /// becomes empty, and reports that in the second result.
+    /// Edits the value at `slot` in its general form. It must be neither a string nor compressed whole. Deletes the
+    /// key if the collection becomes empty, and reports that in the second result.
     pub fn edit<R>(&mut self, slot: EntryRef, change: impl FnOnce(&mut Value) -> R) -> (R, Edited) {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
@@ -701,7 +710,7 @@ impl Db {
         let bytes = entry.value.to_vec();
         match entry.kind {
             Kind::Compressed => {
-                Detached::Compressed(Arc::clone(self.dictionaries.of(&bytes)), bytes)
+                Detached::Compressed(Arc::clone(self.dictionaries.view(&bytes).dictionary), bytes)
             }
             kind => Detached::Inline(kind, bytes),
         }

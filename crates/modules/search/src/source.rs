@@ -12,6 +12,7 @@ use ochre_command::outcome::Result;
 use ochre_json::node::{Kind, Node};
 use ochre_json::{Json, print};
 use ochre_keyspace::db::Db;
+use ochre_keyspace::db::TextBuffer;
 
 use crate::schema::{KEY, Schema, Selector};
 use crate::text::Language;
@@ -96,12 +97,13 @@ impl Source {
             });
         }
 
-        let view = stored.hash()?;
+        let mut buffer = TextBuffer::default();
+        let view = stored.readable(&mut buffer).hash()?;
         let now = fields_now.as_millis() as u64;
         let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
-        let named = |name: &&[u8]| Some((Box::from(*name), copy(view.value(name, now)?)));
+        let named = |name: &&[u8]| Some((Box::from(*name), view.value(name, now)?.to_vec().into()));
         let fields = match &wanted.names {
-            None => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
+            None => view.iter(now).map(|it| (copy(it.name), it.value.to_vec().into())).collect(),
             Some(names) => names.iter().filter_map(named).collect(),
         };
 

@@ -182,6 +182,8 @@ names! {
         COMPRESSED_VALUES = "compressed_values",
         COMPRESSION_DICTIONARIES = "compression_dictionaries",
         COMPRESSION_STATUS = "compression_status",
+        COMPRESSION_WOULD_HIT = "compression_would_hit",
+        COMPRESSION_WOULD_HOLD = "compression_would_hold",
         COMPRESSION_WOULD_SAVE = "compression_would_save",
         CONFIG_FILE = "config_file",
         CONFIGURED_HZ = "configured_hz",

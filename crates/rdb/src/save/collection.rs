@@ -7,6 +7,7 @@ use ochre_types::hash::{Field, HashRef};
 use ochre_types::list::ListRef;
 use ochre_types::packed::{self, Entry};
 use ochre_types::set::SetRef;
+use ochre_types::text::TextBuffer;
 use ochre_types::zset::{Order, ZsetRef};
 
 use super::{put_entry, put_len, put_string};
@@ -236,7 +237,7 @@ pub(crate) fn plain_hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect
 
 fn put_pair(out: &mut Vec<u8>, field: &Field<'_>, dialect: &Dialect) {
     put_entry(out, field.name, dialect);
-    put_entry(out, field.value, dialect);
+    put_entry(out, field.value.entry(&mut TextBuffer::default()), dialect);
 }
 
 /// The exact minimum of all field expiries.
@@ -253,7 +254,7 @@ fn put_triples(out: &mut Vec<u8>, hash: HashRef<'_>, about: usize, dialect: &Dia
         Writer::with_capacity(about + about / 8, dialect.backlen.unwrap_or(Backlen::Short));
     for field in &fields {
         listpack.push(field.name);
-        listpack.push(field.value);
+        listpack.push(field.value.entry(&mut TextBuffer::default()));
         listpack.push(Entry::Int(field.expire_at_ms.unwrap_or(0) as i64));
     }
     out.extend_from_slice(&earliest(hash).to_le_bytes());

@@ -58,6 +58,7 @@ pub(super) const TASKS: &[Task] = &[
     task("start-compressor",  Server(start_compressor),             Tick,       FirstLoop, always),
     task("failover",          Server(advance_failover),             TickOrWake, FirstLoop, |engine, _| engine.failover.is_on()),
     task("shutdown",          Server(advance_shutdown),             TickOrWake, FirstLoop, |engine, _| engine.shutdown.is_on()),
+    task("start-cooling",     Server(start_cooling),                Second,     FirstLoop, always),
     task("keep-aof",          Server(keep_aof),                     Second,     FirstLoop, may_write_files),
     task("remove-undo-files", Server(remove_undo_files),            Second,     FirstLoop, cron_is_on),
     task("free-backlog",      Server(free_backlog),                 Second,     FirstLoop, cron_is_on),
@@ -270,6 +271,10 @@ fn tend_cluster_queries(step: &mut Step<'_>) {
 
 fn start_compressor(step: &mut Step<'_>) {
     compression::start_round(step.engine);
+}
+
+fn start_cooling(step: &mut Step<'_>) {
+    compression::start_cooling(step.engine);
 }
 
 /// Runs in every iteration, because any of them may bring the acknowledgement that writers wait for.

@@ -87,7 +87,7 @@ pub(super) struct Records {
     clock: AccessClock,
     /// Whether access clocks are written: an eviction policy uses them.
     with_access: bool,
-    /// The dictionaries of the compressed strings among the copies.
+    /// The dictionaries of the compressed values among the copies.
     dictionaries: Pinned,
     /// The snapshot is aborted; further captures are ignored.
     given_up: AtomicBool,
@@ -279,14 +279,22 @@ impl Records {
         let mut buffer = TextBuffer::default();
         run.for_each(|copy| {
             let meta = self.meta(copy.key, copy.expiry, copy.access, copy.is_blessed());
-            let value = value_ref(&self.dictionaries.stored(&copy), &mut buffer);
-            self.encode_one(encoder, &mut piece.bytes, copy.key, value, &meta);
+            match self.dictionaries.stored(&copy) {
+                Stored::Compressed(string) if stays_in_place(string.length(), dialect) => {
+                    encode_string_head(&mut piece.bytes, copy.key, string.length(), &meta, dialect);
+                    piece.string = Some(Arc::new(string.to_vec()));
+                }
+                stored => {
+                    let value = value_ref(&stored, &mut buffer);
+                    self.encode_one(encoder, &mut piece.bytes, copy.key, value, &meta);
+                }
+            }
             piece.end_record(write);
         });
 
         for SharedValue { key, meta, value } in &run.shared {
             match value {
-                Value::Str(string) if stays_in_place(string, dialect) => {
+                Value::Str(string) if stays_in_place(string.len(), dialect) => {
                     encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
                     piece.string = Some(Arc::clone(string));
                 }
@@ -305,11 +313,11 @@ impl Records {
     }
 }
 
-/// Whether a string is written as it is, without a copy.
-fn stays_in_place(string: &[u8], dialect: &Dialect) -> bool {
+/// Whether a string of `len` bytes is written as it is, without a copy. No compressed hash is that long.
+fn stays_in_place(len: usize, dialect: &Dialect) -> bool {
     // The result's buffer doubles as it grows, and commands need some room meanwhile.
-    let needed = string.len().saturating_mul(4);
-    string.len() >= PIECE_BYTES && (!dialect.compresses() || pool::spare(needed) < needed)
+    let needed = len.saturating_mul(4);
+    len >= PIECE_BYTES && (!dialect.compresses() || pool::spare(needed) < needed)
 }
 
 impl Capture for Records {

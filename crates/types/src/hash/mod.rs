@@ -3,7 +3,7 @@
 //! ```text
 //! Packed     field value | field value | ...                     a packed sequence
 //! PackedEx   field value expiry | field value expiry | ...       expiry 0: none
-//! Table      HashTable: table of references into an arena, see `hash/table.rs`
+//! Table      HashTable: table of references into an arena, see `hash/table`
 //! ```
 //!
 //! A hash begins as `Packed`, becomes `PackedEx` with the first expiry and `Packed` again when the
@@ -34,6 +34,7 @@ use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry};
 use crate::table::Sweep;
+use crate::text::TextBuffer;
 
 /// The latest expiry that a field can have, in milliseconds.
 pub const EXPIRE_AT_MS_MAX: u64 = (1 << 48) - 1;
@@ -298,11 +299,11 @@ impl Hash {
         }
         let mut table = Box::<HashTable>::default();
         let mut name_buffer = [0; 20];
-        let mut value_buffer = [0; 20];
+        let mut value_buffer = TextBuffer::default();
         for field in self.view().iter_any() {
             let expiry = field.expire_at_ms.unwrap_or(0);
             let name = field.name.text(&mut name_buffer);
-            table.put(name, field.value.text(&mut value_buffer), |_| expiry);
+            table.put(name, field.value.bytes(&mut value_buffer), |_| expiry);
         }
         *self = Self::Table(table);
     }
@@ -333,9 +334,8 @@ impl Hash {
             && self::view::packed_fields(buf, TRIPLE).all(|field| field.expire_at_ms.is_none())
         {
             let mut pairs = Vec::with_capacity(buf.len());
-            for field in self::view::packed_fields(buf, TRIPLE) {
-                packed::push_encoded(&mut pairs, &Encoded::of_entry(field.name));
-                packed::push_encoded(&mut pairs, &Encoded::of_entry(field.value));
+            for (_, element) in packed::iter(buf).enumerate().filter(|(at, _)| at % TRIPLE < PAIR) {
+                packed::push_encoded(&mut pairs, &Encoded::of_entry(element));
             }
             pairs.shrink_to_fit();
             *self = Self::Packed(pairs, *named);

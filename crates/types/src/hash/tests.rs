@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::defrag::tests::finish;
+use crate::text::Text;
 
 fn limits(entries: usize) -> Limits {
     Limits { hash_max_listpack_entries: entries, ..Limits::default() }
@@ -176,7 +177,7 @@ proptest! {
             prop_assert_eq!(hash.view().encoding(), expected);
         }
         for (name, (value, _)) in &model {
-            let found = hash.view().value(name, 0).map(Entry::to_vec);
+            let found = hash.view().value(name, 0).map(Text::to_vec);
             prop_assert_eq!(found.as_ref(), Some(value));
         }
         let copy = hash.view().duplicate();
@@ -200,7 +201,7 @@ fn encodings_change_at_the_thresholds() {
     let mut hash = Hash::new();
     hash.set(&limits, b"a", &[b'x'; 65], 0);
     assert_eq!(hash.view().encoding(), "hashtable");
-    assert_eq!(hash.view().value(b"a", 0).map(Entry::len), Some(65));
+    assert_eq!(hash.view().value(b"a", 0).map(Text::length), Some(65));
 }
 
 #[test]
@@ -216,7 +217,7 @@ fn a_packed_hash_drops_its_expiry_slots_with_the_last_expiry() {
     assert!(hash.persist(b"a"));
     assert!(!hash.persist(b"a"));
     assert!(matches!(hash, Hash::Packed(..)));
-    assert_eq!(hash.view().value(b"a", 0), Some(Entry::Int(1)));
+    assert!(matches!(hash.view().value(b"a", 0), Some(Text::Int(1))));
     assert!(!hash.set_expiry(b"none", 5));
     assert!(matches!(hash, Hash::Packed(..)));
 }
@@ -255,9 +256,9 @@ fn large_values_move_and_shrink() {
     for len in [100, 101, 127, 128, 5000, 70_000, 70_001, 3, 0] {
         let value = vec![b'v'; len];
         assert_eq!(hash.set(&limits, b"field", &value, 0), len == 100);
-        assert_eq!(hash.view().value(b"field", 0), Some(Entry::Str(&value)));
+        assert_eq!(hash.view().value(b"field", 0).unwrap().to_vec(), value);
         assert!(hash.set_expiry(b"field", 99));
-        assert_eq!(hash.view().value(b"field", 0), Some(Entry::Str(&value)));
+        assert_eq!(hash.view().value(b"field", 0).unwrap().to_vec(), value);
     }
     assert!(hash.remove(b"field", 0));
     assert!(hash.is_empty());

@@ -7,17 +7,18 @@ use super::either::Either;
 use super::{Hash, HashTable, PAIR, TRIPLE, expiry_at, is_expired};
 use crate::form::Named;
 use crate::packed::{self, Entry, below};
+use crate::text::Text;
 
 /// Random draws of expired fields before falling back to listing the live ones.
 const DRAWS_MAX: usize = 32;
 
 /// A borrowed hash field.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct Field<'a> {
     /// The field's name.
     pub name: Entry<'a>,
     /// The field's value.
-    pub value: Entry<'a>,
+    pub value: Text<'a>,
     /// The field's expiry in Unix milliseconds, if any.
     pub expire_at_ms: Option<u64>,
 }
@@ -54,7 +55,7 @@ pub(super) fn packed_fields(buf: &[u8], stride: usize) -> impl Iterator<Item = F
         {
             expire_at_ms = (at_ms > 0).then_some(at_ms.unsigned_abs());
         }
-        Some(Field { name, value, expire_at_ms })
+        Some(Field { name, value: value.into(), expire_at_ms })
     })
 }
 
@@ -103,7 +104,7 @@ impl<'a> HashRef<'a> {
         let (name, value_at) = packed::entry_at(buf, at)?;
         let (value, after) = packed::entry_at(buf, value_at)?;
         let expiry = if stride == TRIPLE { expiry_at(buf, after) } else { 0 };
-        Some(Field { name, value, expire_at_ms: (expiry != 0).then_some(expiry) })
+        Some(Field { name, value: value.into(), expire_at_ms: (expiry != 0).then_some(expiry) })
     }
 
     /// Looks up field `name`; `None` if it is absent or expired.
@@ -112,9 +113,9 @@ impl<'a> HashRef<'a> {
         self.find_any(name).filter(|field| !field.is_expired(now_ms))
     }
 
-    /// The value of the field `name`. [`Entry::len`] is HSTRLEN.
+    /// The value of the field `name`. [`Text::length`] is HSTRLEN.
     #[inline]
-    pub fn value(self, name: &[u8], now_ms: u64) -> Option<Entry<'a>> {
+    pub fn value(self, name: &[u8], now_ms: u64) -> Option<Text<'a>> {
         Some(self.find(name, now_ms)?.value)
     }
 
@@ -249,16 +250,7 @@ impl<'a> HashRef<'a> {
         match self {
             Self::Packed(buf, named) => Hash::Packed(buf.to_vec(), named),
             Self::PackedEx(buf, named) => Hash::PackedEx(buf.to_vec(), named),
-            Self::Table(_) => {
-                let mut table = Box::<HashTable>::default();
-                let mut name = [0; 20];
-                let mut value = [0; 20];
-                for field in self.iter_any() {
-                    let expiry = field.expire_at_ms.unwrap_or(0);
-                    table.put(field.name.text(&mut name), field.value.text(&mut value), |_| expiry);
-                }
-                Hash::Table(table)
-            }
+            Self::Table(table) => Hash::Table(Box::new(table.duplicate())),
         }
     }
 }

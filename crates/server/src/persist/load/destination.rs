@@ -1,14 +1,16 @@
-//! The shards that a load fills, and the compression of their strings while it runs.
+//! The shards that a load fills, and the compression of their values while it runs.
 
 use ochre_base::{memory, pool};
 use ochre_engine::engine::Engine;
+use ochre_keyspace::compression::Window;
+use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
 
 use super::TempKeyspace;
 
-/// The share of the strings' memory that a new dictionary must save. It is lower than for a running
+/// The share of the values' memory that a new dictionary must save. It is lower than for a running
 /// server, so that loaded data is hardly larger than it was.
 const GAIN_MIN: f64 = 0.03;
 /// About the bytes that a batch allocates and frees again. A step of a round has far fewer.
@@ -29,14 +31,15 @@ impl Destination<'_> {
         }
     }
 
-    /// Trains a dictionary if that is due. Each loading thread calls it after a batch, and waits: the
-    /// data may fit only when it is compressed. `offset` is the position in the input.
+    /// Compresses the keys that were stored raw, and trains a dictionary if that is due. Each loading
+    /// thread calls it after a batch, and waits: the data may fit only when it is compressed. `offset` is the position in the input.
     pub(crate) fn keep_compressed(&self, offset: u64) {
         let compression = &self.engine.shards.compression;
         if !compression.is_on() {
             return;
         }
         pool::note_allocation(CHURN_BYTES);
+        compression.cool(self, Urgency::BeforeEviction, || false);
 
         // The primary's stream piles up while a replica loads. So a replica leaves better dictionaries to
         // the background thread, until its data has taken half of the memory.
@@ -56,6 +59,10 @@ impl Store for Destination<'_> {
         // The trainer cannot reuse the free pages of this allocator, and a load leaves many.
         crate::process::allocator::purge();
         self.engine.host.has_room(bytes)
+    }
+
+    fn window(&self) -> Window {
+        Window::of(self.engine.host.now().steady_ms)
     }
 
     fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {

@@ -35,6 +35,7 @@ use ochre_engine::actions::restart;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
+use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -528,11 +529,15 @@ impl Decoder<'_> {
         }
         let access = self.clock.restored(meta.idle_s, meta.frequency);
         let mut text = Vec::new();
-        let mut value = new_value(value, &mut text);
-        self.engine.shards.compression.prepare(db, &mut value);
+        let value = new_value(value, &mut text);
         db.put(key, slot, value, meta.expire_at_ms.map(UnixTime::from_millis), access);
         if meta.is_blessed {
             db.bless(key);
+        }
+
+        let compression = &self.engine.shards.compression;
+        if compression.is_on() {
+            compression.note_write(db, key, None, self.destination.window());
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! `value-compression`: clients, files and replicas see the original strings.
+//! `value-compression`: clients, files and replicas see the original values.
 
 use ochre_testkit::generator::{self, Command, Connection, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
@@ -67,7 +67,7 @@ impl Connection for Twins {
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn the_generator_gets_equal_replies_with_and_without_compression() {
-    /// Stores most strings whole and long enough, and returns all. A limiter's string is a time.
+    /// Makes most strings and hashes long enough, and returns all. A limiter's string is a time.
     const STORE_WHOLE: &str = "local all = {} for db = 0, 1 do redis.call('SELECT', db) \
         for _, key in ipairs(redis.call('KEYS', '{*')) do \
           if redis.call('TYPE', key).ok == 'string' then \
@@ -76,6 +76,9 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
             redis.call('SET', key, value, 'KEEPTTL') \
             if #value == 19 and value:sub(-6) == '000000' then value = '7' redis.call('SET', key, value) end \
             table.insert(all, db .. key .. redis.sha1hex(value)) \
+          elseif redis.call('TYPE', key).ok == 'hash' then \
+            for n = 1, redis.sha1hex(key) > '8' and 40 or 2 do redis.call('HSET', key, 'long' .. n, ('text '):rep(30)) end \
+            table.insert(all, db .. key .. redis.sha1hex(table.concat(redis.call('HGETALL', key)))) \
           end \
         end end table.sort(all) return all";
 
@@ -90,17 +93,26 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
 
     let mut rows = generator::rows(&mut twins);
     rows.retain(|row| {
-        let is_on_strings = matches!(&*row.group, "string" | "bitmap" | "hyperloglog" | "generic");
+        let is_affected =
+            matches!(&*row.group, "string" | "bitmap" | "hyperloglog" | "hash" | "generic");
         let varies = row.flags.contains("nondeterministic")
             || row.name.contains("expiretime")
             || row.name.contains("throttle");
         // A list stands for the types that must refuse a string.
-        (is_on_strings || row.group == "list") && !varies && !generator::is_global(row)
+        (is_affected || row.group == "list") && !varies && !generator::is_global(row)
     });
     let mut generator = Generator::new(&rows, seed.0);
     let store_whole = |twins: &mut Twins| {
         time::sleep(SHORT_TTL);
         twins.pipeline(&[vec!["EVAL".into(), STORE_WHOLE.into(), "0".into()]]);
+        // A lack of memory compresses all keys at once.
+        for line in [
+            "CONFIG SET maxmemory 1 maxmemory-eviction-tenacity 100",
+            "DBSIZE",
+            "CONFIG SET maxmemory 0",
+        ] {
+            assert_eq!(twins.clients[0].line(line).error(), None);
+        }
     };
 
     while generator.prepare(1000, &mut twins) {
@@ -216,24 +228,192 @@ fn flushall_drops_the_dictionary_and_a_snapshot_keeps_its_own() {
 #[test]
 fn the_original_length_counts_against_the_budget_of_a_command() {
     let (_server, mut client) = compressed(&["--command-memory-limit", "4mb"]);
+    // Otherwise the reads would make the key raw.
+    client.line("CONFIG SET value-compression no");
     for command in ["MGET", "BITOP OR result"] {
         let reply = client.line(&format!("{command}{}", " k1".repeat(5000)));
         assert!(line::show(&reply).contains("not enough memory"), "{command}");
     }
 }
 
-#[test]
-fn only_a_change_in_place_leaves_a_string_raw() {
-    let (_server, mut client) = compressed(&[]);
-    let hash = format!("HSET hash field {}", "v".repeat(2000));
-    for line in ["GET k1", "EXPIRE k1 900", "RENAME k1 other", "MOVE k2 1", "LPUSH k3 a", &hash] {
-        client.line(line);
-        assert_eq!(figure(&mut client, "compressed_values"), 500, "{line}");
-    }
-    assert_eq!(client.shown("OBJECT ENCODING k4"), client.shown("ECHO raw"));
+/// The key `kind` + `n`, and the command that writes a piece of text into it.
+fn write_command(kind: &str, n: usize) -> Vec<Vec<u8>> {
+    let piece =
+        |at: usize, len| &CODE.as_bytes()[(n * 37 + at * 101) % (CODE.len() - len)..][..len];
+    let fields = |count, len| {
+        (0..count).flat_map(move |at| [format!("f{at}").into_bytes(), piece(at, len).to_vec()])
+    };
+    let (command, values) = match kind {
+        "string" => ("SET", vec![piece(0, 2000).to_vec()]),
+        "page" => ("SET", vec![piece(0, 10_000).repeat(5)]),
+        "session" => ("HSET", fields(5, 400).collect()),
+        _ => ("HSET", fields(40, 1000).collect()),
+    };
+    [vec![command.into(), format!("{kind}{n}").into_bytes()], values].concat()
+}
 
-    client.pipeline(&["APPEND k4 a", "SETRANGE k5 0 a", "SETBIT k6 0 1"].map(line::words));
-    assert_eq!(figure(&mut client, "compressed_values"), 497);
+const KINDS: [&str; 4] = ["string", "page", "session", "table"];
+
+#[test]
+fn each_kind_of_value_cools_and_is_unchanged_for_clients_files_and_indexes() {
+    simulate!();
+    let servers = [ochre(&ON), ochre(&[])];
+    let mut clients = servers.each_ref().map(Server::client);
+    for client in &mut clients {
+        for (kind, n) in KINDS.into_iter().flat_map(|kind| (0..20).map(move |n| (kind, n))) {
+            client.cmd(&write_command(kind, n));
+        }
+        client.line("HPEXPIREAT session1 4000000000000 FIELDS 1 f1");
+        client.line("HPEXPIREAT table1 4000000000000 FIELDS 1 f1");
+    }
+    let [ours, plain] = &mut clients;
+    let cool = |client: &mut Client| {
+        wait_until("all has cooled", || figure(client, "compressed_values") == 20 * 43);
+    };
+    cool(ours);
+
+    for key in KINDS.map(|kind| format!("{kind}1")) {
+        for line in [
+            "TYPE @",
+            "OBJECT ENCODING @",
+            "DEBUG DIGEST-VALUE @",
+            "STRLEN @",
+            "HGET @ f2",
+            "LPUSH @ a",
+        ] {
+            let line = line.replace('@', &key);
+            assert_eq!(ours.line(&line), plain.line(&line), "{line}");
+        }
+    }
+    assert_eq!(ours.line("DUMP session1"), plain.line("DUMP session1"));
+    assert_eq!(ours.line("DUMP page1"), plain.line("DUMP page1"));
+
+    // The TTL of a field moves with a compressed hash.
+    cool(ours);
+    for client in [&mut *ours, &mut *plain] {
+        client.line("HPEXPIRE session2 9000 FIELDS 1 f1");
+    }
+    cool(ours);
+    for client in [&mut *ours, &mut *plain] {
+        client.line("RENAME session2 session-moved");
+        wait_until("the field has expired", || client.info("stats", "expired_subkeys") == "1");
+        client.line("FT.CREATE index SCHEMA f3 TEXT");
+        wait_until("the index", || client.shown("FT.SEARCH index * LIMIT 0 0").contains("40"));
+    }
+    let search = "FT.SEARCH index client LIMIT 0 0";
+    assert_eq!(ours.line(search), plain.line(search));
+
+    for key in ["table3", "table3", "table3"].repeat(4) {
+        ours.line(&format!("HGETALL {key}"));
+    }
+    assert!(figure(ours, "compressed_values") <= 20 * 43 - 40, "a hash in use is raw");
+    cool(ours);
+    ours.line("DEBUG RELOAD");
+    assert_eq!(ours.line("DEBUG DIGEST"), plain.line("DEBUG DIGEST"));
+    cool(ours);
+}
+
+/// The data is three times as large as the limit. Scripts use each key often, with no pause for cooling.
+#[test]
+fn a_full_cache_whose_keys_are_all_used_at_once_stays_within_its_limit() {
+    const USE_ALL: &str = "for _, key in ipairs(redis.call('KEYS', '*')) do for _ = 1, 3 do \
+        local is_hash = redis.call('TYPE', key).ok == 'hash' \
+        for _ = 1, 3 do redis.call(is_hash and 'HGETALL' or 'GET', key) end \
+        if ARGV[1] == 'write' and is_hash then redis.call('HSET', key, 'seen', 1) end \
+        if ARGV[1] == 'write' and key:find('string') then redis.call('SETRANGE', key, 0, 'a') end \
+        end end";
+    const RAW_BYTES: usize = 1200 * (2000 + 2000) + 80 * (50_000 + 40_000);
+
+    simulate!();
+    for policy in ["noeviction", "allkeys-lru"] {
+        let server = ochre(&[&ON[..], &["--maxmemory-policy", policy]].concat());
+        let client = &mut server.client();
+        let limit = figure(client, "used_memory") + (4 << 20);
+        client.line(&format!("CONFIG SET maxmemory {limit}"));
+        for n in 0..1200 {
+            for kind in if n % 15 == 0 { &KINDS[..] } else { &["string", "session"] } {
+                assert_eq!(client.cmd(&write_command(kind, n)).error(), None, "{policy}");
+            }
+        }
+
+        for mode in ["read", "write"] {
+            // No cooling runs between the script and INFO.
+            client.line("MULTI");
+            client.cmd(&["EVAL", USE_ALL, "0", mode]);
+            client.line("INFO cache");
+            let shown = line::show(&client.line("EXEC"));
+            assert!(shown.starts_with("[(nil), "), "{shown}");
+
+            let [original, stored] = ["compressed_raw_bytes:", "compressed_bytes:"].map(|name| {
+                let digits = shown.split_once(name).unwrap().1.split('\\').next();
+                digits.unwrap().parse::<usize>().unwrap()
+            });
+            let in_memory = RAW_BYTES.saturating_sub(original) + stored;
+            assert!(in_memory < 4 << 20, "{policy}, {mode}: {in_memory}");
+        }
+        assert_eq!(client.integer("DBSIZE"), 2 * 1200 + 2 * 80, "{policy}");
+    }
+}
+
+/// A server under `noeviction`, with a dictionary and 3 MB of room. Returns its limit too.
+fn nearly_full() -> (Server, Client, usize) {
+    let (server, mut client) = compressed(&[]);
+    let limit = figure(&mut client, "used_memory") + (3 << 20);
+    client.line(&format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 0"));
+    (server, client, limit)
+}
+
+#[test]
+fn small_commands_that_store_large_values_are_refused_at_the_limit() {
+    let (_server, mut client, _) = nearly_full();
+    let mut rng = ochre_base::rng::Rng::new(1);
+    client.cmd(&[
+        "SET",
+        "big",
+        &String::from_iter((0..12_000).map(|_| format!("{:016x}", rng.next_u64()))),
+    ]);
+
+    // Each result takes at least 96 KB.
+    let copies = Vec::from_iter((0..100).map(|n| line::words(&format!("BITOP NOT copy{n} big"))));
+    let accepted = client.pipeline(&copies).iter().filter(|it| it.error().is_none()).count();
+    assert!((15..40).contains(&accepted), "{accepted}");
+}
+
+#[test]
+fn commands_that_are_never_refused_do_not_decompress_a_full_server() {
+    let (_server, mut client, limit) = nearly_full();
+    let count =
+        (0..).find(|n| client.cmd(&write_command("session", *n)).error().is_some()).unwrap();
+
+    for state in ["yes", "no"] {
+        client.line(&format!("CONFIG SET value-compression {state}"));
+        for command in ["HDEL session@ absent", "LPOP session@"] {
+            client.pipeline(&Vec::from_iter(
+                (0..count).map(|n| line::words(&command.replace('@', &n.to_string()))),
+            ));
+        }
+        let counted =
+            figure(&mut client, "used_memory") - figure(&mut client, "mem_not_counted_for_evict");
+        assert!(counted < limit + (200 << 10), "{state}: {counted} of {limit}");
+    }
+}
+
+#[test]
+fn hot_keys_stay_raw_in_a_cache_that_evicts() {
+    simulate!();
+    let server = ochre(&[&ON[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let client = &mut server.client();
+    let limit = figure(client, "used_memory") + (2 << 20);
+    client.line(&format!("CONFIG SET maxmemory {limit}"));
+
+    let mut n = 0;
+    while client.info("stats", "evicted_keys").len() < 4 {
+        for _ in 0..100 {
+            n += 1;
+            client.pipeline(&[write_command("string", n), write_command("session", 0)]);
+        }
+    }
+    assert_eq!(figure(client, "compressed_values") as i64, client.integer("DBSIZE") - 1);
 }
 
 #[test]
@@ -245,12 +425,16 @@ fn the_estimate_agrees_with_the_real_savings() {
     let client = &mut server.client();
     fill(client, "k", TEXT, 4000);
     client.line("DEBUG POPULATE 4000");
+    for n in 0..1000 {
+        let piece = |at: usize| &TEXT[(n * 131 + at * 7919) % (TEXT.len() - 600)..][..600];
+        client.cmd(&["HSET", &format!("hash{n}"), "a", piece(0), "b", piece(1), "c", piece(2)]);
+    }
     wait_until("the estimate", || client.info("cache", "compression_status") == "estimated");
     let estimate = figure(client, "compression_would_save");
 
     let before = figure(client, "used_memory");
     client.line("CONFIG SET value-compression yes");
-    wait_until("all is compressed", || figure(client, "compressed_values") == 4000);
+    wait_until("all is compressed", || figure(client, "compressed_values") == 5000);
     let saved = before - figure(client, "used_memory");
     assert!(saved.abs_diff(estimate) < saved / 6, "{saved}, not {estimate}");
 }

@@ -4,6 +4,7 @@
 //! block   [ flags:u8 ][ field length:varint ][ value length:varint ][ expiry:6 ]? [ field ][ value ]
 //!
 //! flags   bit 0: the expiry is there: absolute milliseconds, 48 bits, little endian
+//!         bit 1: the value is [`compressed`]; bit 2: compression has tried the value in vain
 //! varint  7 bits for each byte, lowest first; bit 7 says that another one follows
 //! ```
 //!
@@ -14,6 +15,8 @@
 //! Invariants: a value of the table is the reference of a block; flag bit 0 is set exactly for the
 //! values that the table counts as having a deadline. All operations but iteration are O(1).
 
+mod compressed;
+
 use ochre_base::hash::hash;
 use smallvec::SmallVec;
 
@@ -23,6 +26,7 @@ use crate::capture::{ByHash, Capture, Copied, Head, Remains, Scanned, Step};
 use crate::defrag::{Cursor, Defrag, Progress};
 use crate::packed::Entry;
 use crate::table::{EntryRef, Keyed, Lines, Stage, Sweep, Table, position, prefetch};
+use crate::text::{Text, TextBuffer};
 
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_BYTES: usize = 6;
@@ -35,6 +39,29 @@ pub struct HashTable {
     /// A lower bound on the expiries of the fields, in Unix milliseconds, if any has one.
     earliest_ms: u64,
     capture: Capture<ByHash>,
+    compression: Option<Box<compressed::State>>,
+}
+
+/// The way in which a block stores its value, as the bits of its flags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Raw = 0,
+    Compressed = 2,
+    /// Raw, because it does not shrink.
+    Incompressible = 4,
+}
+
+impl Form {
+    #[inline]
+    fn of(flags: u8) -> Self {
+        if flags & Self::Compressed as u8 != 0 {
+            Self::Compressed
+        } else if flags & Self::Incompressible as u8 != 0 {
+            Self::Incompressible
+        } else {
+            Self::Raw
+        }
+    }
 }
 
 /// A decoded field block.
@@ -44,6 +71,7 @@ struct Block<'a> {
     expiry: u64,
     name: &'a [u8],
     value: &'a [u8],
+    form: Form,
     size: usize,
 }
 
@@ -52,7 +80,13 @@ impl<'a> Block<'a> {
     /// bytes yield an empty block.
     #[inline]
     fn read(bytes: &'a [u8]) -> Self {
-        Self::parse(bytes).unwrap_or(Self { expiry: 0, name: &[], value: &[], size: 1 })
+        Self::parse(bytes).unwrap_or(Self {
+            expiry: 0,
+            name: &[],
+            value: &[],
+            form: Form::Raw,
+            size: 1,
+        })
     }
 
     #[inline]
@@ -74,15 +108,18 @@ impl<'a> Block<'a> {
         }
         let name = bytes.get(at..at + name_len)?;
         let value = bytes.get(at + name_len..at + name_len + value_len)?;
-        Some(Self { expiry, name, value, size: at + name_len + value_len })
+        Some(Self { expiry, name, value, form: Form::of(flags), size: at + name_len + value_len })
     }
 
-    fn field(self) -> Field<'a> {
-        Field {
-            name: Entry::Str(self.name),
-            value: Entry::Str(self.value),
-            expire_at_ms: (self.expiry != 0).then_some(self.expiry),
-        }
+    /// The field of the block. `compression` is that of its table.
+    #[inline]
+    fn field(self, compression: Option<&'a compressed::State>) -> Field<'a> {
+        let value = match (self.form, compression) {
+            (Form::Compressed, Some(state)) => state.read(self.value),
+            _ => Text::Bytes(self.value),
+        };
+        let expire_at_ms = (self.expiry != 0).then_some(self.expiry);
+        Field { name: Entry::Str(self.name), value, expire_at_ms }
     }
 }
 
@@ -95,8 +132,8 @@ fn size_for(name: usize, value: usize, expiry: u64) -> usize {
 
 /// Writes a block over the start of `out`.
 #[inline]
-fn write(out: &mut [u8], name: &[u8], value: &[u8], expiry: u64) {
-    out[0] = if expiry == 0 { 0 } else { HAS_EXPIRY };
+fn write(out: &mut [u8], name: &[u8], value: &[u8], expiry: u64, form: Form) {
+    out[0] = form as u8 | if expiry == 0 { 0 } else { HAS_EXPIRY };
     let mut at = write_varint(out, 1, name.len());
     at = write_varint(out, at, value.len());
     if expiry != 0 {
@@ -232,7 +269,7 @@ impl HashTable {
     /// Decodes the field at block reference `value`.
     #[inline]
     pub(super) fn field(&self, value: u32) -> Field<'_> {
-        self.block(value).field()
+        self.block(value).field(self.compression.as_deref())
     }
 
     /// Iterates over the block references of all fields, in unspecified order.
@@ -263,22 +300,36 @@ impl HashTable {
     ) -> Option<u64> {
         let hash = hash(name);
         self.keep(hash, name);
+        if let Some(state) = &mut self.compression {
+            state.note_write(value);
+        }
+
         let Some(slot) = self.slot(hash, name) else {
-            self.insert(hash, name, value, choose(0));
+            self.insert(hash, name, value, choose(0), Form::Raw);
             return None;
         };
         let at = Ref::from_raw(self.table.value(slot));
-        let Block { expiry: old_expiry, size: old_size, .. } = Block::read(self.arena.bytes(at));
+        let Block { expiry: old_expiry, size: old_size, .. } = self.release(at);
         let expiry = choose(old_expiry);
-        self.rewrite(slot, old_size, name, value, expiry);
+        self.rewrite(slot, old_size, name, value, expiry, Form::Raw);
         self.note_expiry(slot, old_expiry, expiry);
         Some(old_expiry)
     }
 
+    /// Reads a block whose value is about to go, and lets the value's dictionary go.
     #[inline]
-    fn insert(&mut self, hash: u64, name: &[u8], value: &[u8], expiry: u64) {
+    fn release(&mut self, at: Ref) -> Block<'_> {
+        let block = Block::read(self.arena.bytes(at));
+        if let (Form::Compressed, Some(state)) = (block.form, &mut self.compression) {
+            state.dictionaries.remove(block.value);
+        }
+        block
+    }
+
+    #[inline]
+    fn insert(&mut self, hash: u64, name: &[u8], value: &[u8], expiry: u64, form: Form) {
         let at = self.arena.alloc(size_for(name.len(), value.len(), expiry));
-        write(self.arena.bytes_mut(at), name, value, expiry);
+        write(self.arena.bytes_mut(at), name, value, expiry, form);
         self.table.insert(hash, at.raw(), Fields(&self.arena));
         if expiry != 0
             && let Some(slot) = self.table.find(hash, |value| value == at.raw())
@@ -290,14 +341,22 @@ impl HashTable {
 
     /// Rewrites the block at `slot`, in place if its size class is unchanged.
     #[inline]
-    fn rewrite(&mut self, slot: EntryRef, old_size: usize, name: &[u8], value: &[u8], expiry: u64) {
+    fn rewrite(
+        &mut self,
+        slot: EntryRef,
+        old_size: usize,
+        name: &[u8],
+        value: &[u8],
+        expiry: u64,
+        form: Form,
+    ) {
         let old = Ref::from_raw(self.table.value(slot));
         let size = size_for(name.len(), value.len(), expiry);
         if Arena::usable(size) == Arena::usable(old_size) {
-            return write(self.arena.bytes_mut(old), name, value, expiry);
+            return write(self.arena.bytes_mut(old), name, value, expiry, form);
         }
         let fresh = self.arena.alloc(size);
-        write(self.arena.bytes_mut(fresh), name, value, expiry);
+        write(self.arena.bytes_mut(fresh), name, value, expiry, form);
         self.table.replace(slot, fresh.raw());
         self.arena.free(old, old_size);
     }
@@ -330,7 +389,7 @@ impl HashTable {
         let old_expiry = block.expiry;
         // The value is copied, because the rewrite overwrites or frees its block.
         let value: SmallVec<[u8; 256]> = SmallVec::from_slice(block.value);
-        self.rewrite(slot, old_size, name, &value, expiry);
+        self.rewrite(slot, old_size, name, &value, expiry, block.form);
         self.note_expiry(slot, old_expiry, expiry);
         true
     }
@@ -345,7 +404,7 @@ impl HashTable {
 
     fn remove_slot(&mut self, slot: EntryRef) -> u64 {
         let at = Ref::from_raw(self.table.value(slot));
-        let Block { expiry, size, .. } = Block::read(self.arena.bytes(at));
+        let Block { expiry, size, .. } = self.release(at);
         if expiry != 0 {
             debug_assert!(self.table.deadlines() > 0, "a field's expiry is not counted");
             self.table.drop_deadline(slot);
@@ -454,7 +513,9 @@ impl HashTable {
         let Some(slot) = slot else { return capture.kept.keep(hash, name, None) };
         let bytes = self.arena.bytes(Ref::from_raw(self.table.value(slot)));
         let block = Block::read(bytes);
-        capture.kept.keep(hash, name, Some([&block.expiry.to_le_bytes(), block.value]));
+        let mut buffer = TextBuffer::default();
+        let value = block.field(self.compression.as_deref()).value.bytes(&mut buffer);
+        capture.kept.keep(hash, name, Some([&block.expiry.to_le_bytes(), value]));
     }
 
     /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
@@ -466,6 +527,7 @@ impl HashTable {
     /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let mut copied = Copied::new();
+        let mut buffer = TextBuffer::default();
         let mut next = 0;
         if let Some(capture) = &self.capture.0 {
             self.table.prefetch_scan(capture.cursor, |value| {
@@ -479,11 +541,13 @@ impl HashTable {
                 let block = fields.block(value);
                 let hash = hash(block.name);
                 if capture.must_emit(position(hash), hash, block.name) {
-                    scanned.push(position(hash), block.size, block);
+                    let field = block.field(self.compression.as_deref());
+                    let size = block.name.len() + field.value.length();
+                    scanned.push(position(hash), size, (block, field.value));
                 }
             });
-            next = scanned.emit(next, |block| {
-                copied.push(block.name, [&block.expiry.to_le_bytes(), block.value]);
+            next = scanned.emit(next, |(block, value)| {
+                copied.push(block.name, [&block.expiry.to_le_bytes(), value.bytes(&mut buffer)]);
             });
 
             if next == 0 || copied.is_full() {

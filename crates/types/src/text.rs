@@ -1,15 +1,16 @@
-//! A string value in any of its stored forms, and the one way to its bytes.
+//! A string, or the value of a hash field, in any of its stored forms, and the one way to its bytes.
 
 use std::sync::Arc;
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
 
 use crate::compression::Compressed;
+use crate::packed::Entry;
 
 /// A borrowed string value.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
-    /// A string stored inline in the entry.
+    /// A string stored as it is.
     Bytes(&'a [u8]),
     /// A string stored as an integer.
     Int(i64),
@@ -26,6 +27,16 @@ pub struct TextBuffer {
     decompressed: Vec<u8>,
 }
 
+impl<'a> From<Entry<'a>> for Text<'a> {
+    #[inline]
+    fn from(entry: Entry<'a>) -> Self {
+        match entry {
+            Entry::Str(bytes) => Self::Bytes(bytes),
+            Entry::Int(n) => Self::Int(n),
+        }
+    }
+}
+
 impl<'a> Text<'a> {
     /// The bytes of the string.
     #[inline]
@@ -35,6 +46,29 @@ impl<'a> Text<'a> {
             Self::Int(n) => format_i64(n, &mut buffer.digits),
             Self::Blob(blob) => blob,
             Self::Compressed(value) => value.decompress(&mut buffer.decompressed),
+        }
+    }
+
+    /// The string as an element of a collection.
+    #[inline]
+    pub fn entry(self, buffer: &'a mut TextBuffer) -> Entry<'a> {
+        match self {
+            Self::Int(n) => Entry::Int(n),
+            _ => Entry::Str(self.bytes(buffer)),
+        }
+    }
+
+    /// The stored form, if the string is compressed.
+    #[inline]
+    pub fn compressed(self) -> Option<Compressed<'a>> {
+        if let Self::Compressed(value) = self { Some(value) } else { None }
+    }
+
+    /// A copy of the bytes of the string.
+    pub fn to_vec(self) -> Vec<u8> {
+        match self {
+            Self::Compressed(value) => value.to_vec(),
+            _ => self.bytes(&mut TextBuffer::default()).to_vec(),
         }
     }
 
