@@ -17,6 +17,8 @@ use anyhow::{Result, ensure};
 use super::{FEATURES, Target};
 use crate::{cargo, succeed};
 
+/// Shrinks the table of relocations from a megabyte, which would stay resident. It needs glibc 2.36 at build time.
+const PACKED_RELOCATIONS: &str = "-Clink-arg=-Wl,-z,pack-relative-relocs";
 /// The time for each short load of the training, in seconds.
 const LESSON_SECONDS: &str = "0.3";
 
@@ -78,7 +80,7 @@ fn build(
         .args(packages.iter().flat_map(|package| ["--package", package]))
         .arg("--target-dir")
         .arg(dir)
-        .env("RUSTFLAGS", format!("-Ctarget-feature=+crt-static {flags}"));
+        .env("RUSTFLAGS", format!("-Ctarget-feature=+crt-static {PACKED_RELOCATIONS} {flags}"));
     if !flags.is_empty() {
         build.env("OCHRE_BUILD", "pgo");
     }
