@@ -150,7 +150,16 @@ function details(name, worst) {
   );
 }
 
-// The slow commands of the chosen period, grouped by command and key, slowest first.
+/**
+ * Whether the console has sent a command to draw one of its pages, and not on the user's behalf.
+ * @param {SlowCall} call
+ */
+function isOwn({ name, words }) {
+  const command = words.map(it => shown(it, 10).toUpperCase());
+  return name === 'console' && /^(SCAN|MEMORY PREFIXES|INFO|RECORDER)\b/.test(command.slice(0, 2).join(' '));
+}
+
+// The slow commands of the chosen period, grouped by command and key, slowest first. The console's own are only counted.
 async function slowGroups() {
   const [from, to] = S.selection ?? range();
   const entries = (await ask(['RECORDER', 'SLOW', 1000]))[0].map(it => ({
@@ -161,27 +170,26 @@ async function slowGroups() {
   /** @param {SlowCall} it */
   const groupOf = it =>
     `${shown(it.words[0], 30).toUpperCase()} ${it.words[1] ? shown(it.words[1], 60).replace(/\d+/g, '{id}') : ''}`;
-  return [
-    ...Map.groupBy(
-      entries.filter(it => it.time >= from - 1 && it.time <= to + 1),
-      groupOf,
-    ),
-  ]
+  const inPeriod = entries.filter(it => it.time >= from - 1 && it.time <= to + 1);
+  const others = inPeriod.filter(it => !isOwn(it));
+  const groups = [...Map.groupBy(others, groupOf)]
     .map(([key, calls]) => ({ key, calls, worst: calls.reduce((a, b) => (b.usec > a.usec ? b : a)) }))
     .sort((a, b) => b.worst.usec - a.worst.usec)
     .slice(0, GROUPS_MAX);
+  return { groups, own: inPeriod.length - others.length };
 }
+
+/** @param {string} words */
+const remark = words => [label(''), lane(() => {}, 60), h('div', { class: 'end' }, words)];
 
 export function latency() {
   /** @type {string | null | undefined} */
   let open;
   const slow = region(async element => {
-    const groups = await slowGroups();
+    const { groups, own } = await slowGroups();
     if (open === undefined) open = groups[0]?.key;
     requestAnimationFrame(paint);
-    if (!groups.length)
-      return [label(''), lane(() => {}, 60), h('div', { class: 'end' }, t('No slow commands in this period'))];
-    return groups.map(({ key, calls, worst }, at) => {
+    const rows = groups.map(({ key, calls, worst }, at) => {
       const [name, rest] = key.split(/ (.*)/s);
       const onclick = () => {
         open = open === key ? null : key;
@@ -213,6 +221,10 @@ export function latency() {
         open === key && details(name, worst),
       ];
     });
+    return [
+      groups.length ? rows : remark(t('No slow commands in this period')),
+      own > 0 && remark(t('Not shown: {0} that the console has sent for its own pages', own)),
+    ];
   }, 5);
   return [
     h('h1', { class: 'sr' }, t('Latency')),

@@ -14,13 +14,22 @@ const IDLE = { time: 0, ms: 1000, slowest: 0, memory: 0, clients: 0, blocked: 0,
 const RATES = ['commands', 'writes', 'hits', 'misses', 'netIn', 'netOut', 'evicted', 'errors'];
 const LEVELS = /** @type {const} */ (['slowest', 'memory', 'clients', 'blocked', 'lag']);
 
-export const range = () => [S.now - S.span, S.now];
+/** The spans of a young server, in seconds. The axis grows in these steps, so that it does not move all the time. */
+const SHORT_SPANS = [60, 120, 300, 600, 1800, 7200, 21600, 43200];
+
+/** The seconds in view: the chosen span, or less while the server has no history that long. */
+function shownSpan() {
+  const uptime = Number(S.info.uptime_in_seconds ?? Infinity);
+  return Math.min(S.span, SHORT_SPANS.find(it => it >= uptime) ?? Infinity);
+}
+
+export const range = () => [S.now - shownSpan(), S.now];
 
 /** @param {string} name */
 export const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
 // The seconds of one sample that suit the span.
-export const step = () => (S.span <= 900 ? 1 : S.span <= 10800 ? 10 : 60);
+export const step = () => (shownSpan() <= 900 ? 1 : shownSpan() <= 10800 ? 10 : 60);
 
 /**
  * A row of RECORDER SAMPLES as an object. Its counts stay counts; `rate` divides them.
@@ -89,10 +98,10 @@ let merged = { byKey: {} };
  * @returns {Sample[]}
  */
 export function series(width, pixels = 2) {
-  const key = `${width} ${pixels} ${S.span}`;
+  const key = `${width} ${pixels} ${shownSpan()}`;
   if (merged.of !== S.samples) merged = { of: S.samples, byKey: {} };
   if (merged.byKey[key]) return merged.byKey[key];
-  const seconds = (S.span * pixels) / width;
+  const seconds = (shownSpan() * pixels) / width;
   /** @type {Map<number, Sample>} */
   const columns = new Map();
   for (const sample of S.samples) {
@@ -344,7 +353,7 @@ function slider(changed) {
   const within = time => Math.min(S.now, Math.max(range()[0], time));
   /** @param {PointerEvent} event */
   const timeOf = event =>
-    within(range()[0] + ((event.clientX - plot.getBoundingClientRect().left) / plot.clientWidth) * S.span);
+    within(range()[0] + ((event.clientX - plot.getBoundingClientRect().left) / plot.clientWidth) * shownSpan());
 
   /** @type {?number} */
   let anchor = null;
@@ -354,7 +363,7 @@ function slider(changed) {
     plot.setPointerCapture(event.pointerId);
   };
   plot.onpointermove = event => {
-    if (anchor != null && Math.abs(timeOf(event) - anchor) > S.span / 150) select(anchor, timeOf(event));
+    if (anchor != null && Math.abs(timeOf(event) - anchor) > shownSpan() / 150) select(anchor, timeOf(event));
     moveCursor(timeOf(event));
   };
   plot.onpointerup = plot.onpointercancel = () => {
@@ -369,7 +378,7 @@ function slider(changed) {
     event.preventDefault();
     const before = S.cursor ?? S.now;
     const start = S.selection?.find(end => end !== before) ?? before;
-    S.cursor = within(before + (steps * S.span) / 180);
+    S.cursor = within(before + (steps * shownSpan()) / 180);
     if (event.shiftKey) {
       select(start, S.cursor);
       changed();
@@ -457,10 +466,11 @@ function moveCursor(time) {
   style.setProperty('--cx', time == null ? '-9px' : `${x(time)}px`);
   style.setProperty('--s0', `${S.selection ? x(S.selection[0]) : 0}px`);
   style.setProperty('--sw', `${S.selection ? x(S.selection[1]) - x(S.selection[0]) : 0}px`);
-  const gap = [60, 120, 300, 600, 900, 7200, 14400, 21600, 43200].find(it => (it / S.span) * width >= 70) ?? 86400;
+  const gaps = [15, 30, 60, 120, 300, 600, 900, 3600, 7200, 14400, 21600, 43200];
+  const gap = gaps.find(it => (it / shownSpan()) * width >= 70) ?? 86400;
   const ticks = [];
   for (let at = Math.ceil(from / gap) * gap; at < to; at += gap) {
-    if (x(at) > 18 && x(at) < width - 18) ticks.push(h('span', { css: { left: `${x(at)}px` } }, clock(at, false)));
+    if (x(at) > 18 && x(at) < width - 18) ticks.push(h('span', { css: { left: `${x(at)}px` } }, clock(at, gap < 60)));
   }
   /**
    * @param {number} at

@@ -20,8 +20,9 @@ use std::sync::Arc;
 use ochre_acl::User;
 use ochre_base::clock::SteadyTime;
 use ochre_command::spec::{Flags, Special};
+use ochre_config::Config;
 use ochre_config::snapshot::WebPort;
-use ochre_config::table::TABLE;
+use ochre_config::table::Id;
 use ochre_console::assets;
 use ochre_console::guard::{self, Attempts, Sessions};
 use ochre_console::http::{RESP, Request, Response};
@@ -142,7 +143,7 @@ impl Console {
                 reply.bulk(&runtime.settings.web.console_label);
                 reply.integer(session.changes_left_ms(now_ms) / 1000);
             }
-            "directives" => directives(&mut reply),
+            "directives" => directives(&self.engine.config.lock(), &mut reply),
             "logout" => {
                 self.sessions.end(&token);
                 return Ok(Answer::Whole(Response::text(200, "ok").with_cookie(cookie.clear())));
@@ -230,11 +231,13 @@ fn is_read_only(row: &Row, args: &[&[u8]]) -> bool {
     }
 }
 
-fn directives(reply: &mut Reply<'_>) {
-    let shown = Vec::from_iter(TABLE.iter().filter(|directive| !directive.hidden));
+fn directives(config: &Config, reply: &mut Reply<'_>) {
+    let shown = Vec::from_iter(Id::all().filter(|id| !id.directive().hidden));
     reply.array(shown.len());
-    for directive in shown {
-        let default = ochre_config::Value::default_of(directive).show(directive.kind);
+    for id in shown {
+        let directive = id.directive();
+        // Some defaults depend on the machine, or on `group-peers`.
+        let default = config.default_value(id).show(directive.kind);
         reply.array(5);
         reply.bulk(directive.name);
         reply.bulk(&default);
