@@ -24,6 +24,7 @@ fn follow_page(path: &Path, ports: [u16; 2]) {
         let step = step.replace("6379", "{0}").replace("6380", &ports[1].to_string());
         let step = step.replace("{0}", &ports[0].to_string());
         let (line, shown) = step.split_once('\n').unwrap_or((&step, ""));
+        let line = line.replace("cargo run --quiet --bin ochre-cli --", "ochre-cli");
         let line = line.replace("ochre-cli", &format!("{CLI} --no-raw -p {}", ports[0]));
         let mut shell = command("bash", "-o pipefail -c");
         shell.arg(&line);
@@ -79,7 +80,8 @@ fn the_books_commands_for_incidents_and_types_run() {
     let files = ["at-3am", "types"].map(|dir| std::fs::read_dir(docs().join(dir)).unwrap());
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
     let others = "start.md zh-CN/start.md if-you-know-redis.md zh-CN/if-you-know-redis.md \
-        zh-CN/persistence.md zh-CN/expiry.md zh-CN/at-3am.md";
+        zh-CN/persistence.md zh-CN/expiry.md zh-CN/at-3am.md cache.md zh-CN/cache.md scripting.md \
+        newer-peers.md ../README.md ../README.zh-CN.md";
     let functions = std::fs::read_to_string(docs().join("../crates/kit/ochre.lua")).unwrap();
     for page in pages.chain(others.split(' ').map(|name| docs().join(name))) {
         let server = Server::ochre(&["--appendonly", "yes"]);
