@@ -114,7 +114,7 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             ));
         }
         cx.reply().status("Background append only file rewriting started");
-    } else if saves.running() == Some(Work::Rewrite) {
+    } else if saves.running() == Some(Work::Rewrite) && !saves.is_cancelled() {
         return Err(ReplyError::fixed(
             "ERR Background append only file rewriting already in progress",
         ));

@@ -111,6 +111,19 @@ fn a_damaged_manifest_is_refused_with_the_message_of_redis() {
 }
 
 /// BGREWRITEAOF while `appendonly` is off writes a base and switches nothing on; DEBUG LOADAOF reads it.
+/// The thread of the cancelled rewrite ends a moment after CONFIG SET has replied.
+#[test]
+fn a_cancelled_rewrite_does_not_refuse_the_next() {
+    let server = debug_server(&["--rdb-key-save-delay", "1000000"]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 100");
+    client.line("CONFIG SET appendonly yes");
+    wait_until("the rewrite", || client.info("persistence", "aof_rewrite_in_progress") == "1");
+
+    let lines = ["CONFIG SET appendonly no", "BGREWRITEAOF"].map(ochre_testkit::line::words);
+    assert_eq!(client.pipeline(&lines)[1].error(), None);
+}
+
 #[test]
 fn a_rewrite_leaves_the_append_only_file_off() {
     let server = debug_server(&["--appendonly", "no", "--save", ""]);
