@@ -182,7 +182,7 @@ fn change(bench: &Bench, model: &mut BTreeMap<u8, Content>, rng: &mut Rng) {
         (1, Some(_)) => {
             let expiry = Some(UnixTime::from_millis(LATER as i64));
             bench.with_key(name, |db, _, slot| {
-                db.set_expiry(slot.expect("the model has it"), expiry)
+                db.set_expiry(slot.expect("the model has it"), expiry);
             });
         }
         (way @ 2..4, Some(content)) => {

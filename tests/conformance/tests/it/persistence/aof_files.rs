@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use ochre_testkit::generator::Connection;
 use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, Program, Server};
 
