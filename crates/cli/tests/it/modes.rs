@@ -49,16 +49,21 @@ fn the_advice_on_sizes_fails_no_check() {
     cli(&server, "--sizing").ends(0, &["too little traffic", "set: value-compression yes"]);
 
     client.line("CONFIG SET value-compression yes");
-    ochre_testkit::raw::wait_until("the curve and the dictionary", || {
-        client.cmd(&["EVAL", "for n = 1, 5000 do redis.call('GET', 'cart:' .. n - 1) end", "0"]);
-        client.info("cache", "curve_status") == "ok"
-            && client.info("cache", "compressed_values") == "5000"
+    ochre_testkit::raw::wait_until("the dictionary", || {
+        client.info("cache", "compressed_values") == "5000"
     });
     let raw_size = "Values of 2.38M are compressed";
-    cli(&server, "--sizing").ends(0, &["100.0 %  maxmemory 16mb", "allkeys-adaptive", raw_size]);
+    cli(&server, "--sizing").ends(0, &[raw_size]);
     cli(&server, "--doctor").ends(0, &[raw_size]);
     let check = cli(&server, &format!("--switch-check 127.0.0.1:{}", server.port()));
     assert!(check.output.contains(raw_size));
+
+    // These reads make the keys raw, so they come last.
+    ochre_testkit::raw::wait_until("the curve", || {
+        client.cmd(&["EVAL", "for n = 1, 5000 do redis.call('GET', 'cart:' .. n - 1) end", "0"]);
+        client.info("cache", "curve_status") == "ok"
+    });
+    cli(&server, "--sizing").ends(0, &["100.0 %  maxmemory 16mb", "allkeys-adaptive"]);
 }
 
 /// The cache holds about 170 of 400 pages, and would hold all of them compressed.
