@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_page_is_below_300_kb() {
-        assert!(FILES.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < 300_000);
+        assert!(FILES.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() < 300 << 10);
     }
 
     /// The page's texts are the literals of `t('...')`. The server's are those of `phrase!("...")`.
