@@ -34,13 +34,18 @@ fn fill(server: &Server) {
     }
 }
 
-/// A connection whose FT.INFO lacks the fields that older builds do not have.
+/// A connection without what older builds lack: some fields of FT.INFO, blessings, and the TTLs of set members.
 struct Common(Client);
 
 impl Connection for Common {
     fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
         let mut replies = self.0.pipeline(commands);
         replies.iter_mut().for_each(remove_newer_fields);
+        for (command, reply) in commands.iter().zip(&mut replies) {
+            if command[0] == b"BLESS" || command[0] == b"SPEXPIRETIME" {
+                *reply = Value::Array(Vec::new());
+            }
+        }
         replies
     }
 }
