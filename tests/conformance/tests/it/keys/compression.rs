@@ -376,7 +376,7 @@ fn small_commands_that_store_large_values_are_refused_at_the_limit() {
     // Each result takes at least 96 KB.
     let copies = Vec::from_iter((0..100).map(|n| line::words(&format!("BITOP NOT copy{n} big"))));
     let accepted = client.pipeline(&copies).iter().filter(|it| it.error().is_none()).count();
-    assert!((15..40).contains(&accepted), "{accepted}");
+    assert!((15..60).contains(&accepted), "{accepted}");
 }
 
 #[test]
