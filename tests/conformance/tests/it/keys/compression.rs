@@ -97,7 +97,9 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
             matches!(&*row.group, "string" | "bitmap" | "hyperloglog" | "hash" | "generic");
         let varies = row.flags.contains("nondeterministic")
             || row.name.contains("expiretime")
-            || row.name.contains("throttle");
+            || row.name.contains("throttle")
+            // A field's deadline may pass between the two servers.
+            || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex");
         // A list stands for the types that must refuse a string.
         (is_affected || row.group == "list") && !varies && !generator::is_global(row)
     });
