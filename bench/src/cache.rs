@@ -194,7 +194,9 @@ impl Documents {
         let client = &mut server.client();
         let mut sent = 0;
         let mut run = || {
-            let (began, first, cpu) = (Instant::now(), sent, cpu_ns(server.pid())?);
+            let began = Instant::now();
+            let first = sent;
+            let cpu = cpu_ns(server.pid())?;
             while began.elapsed() < HALF {
                 let mut out = Vec::new();
                 for n in sent..sent + depth as u64 {

@@ -99,8 +99,8 @@ impl Store for Foreground {
 
 /// Starts the compression of the keys that have cooled. Call it once a second.
 ///
-/// It has a thread of its own, because a round may take minutes. It needs no pace, because it does only
-/// the work that writers have left undone.
+/// Cooling has a thread of its own, because a round of training may take minutes. That thread needs no pace,
+/// because it does only the work that writers have left undone.
 pub fn start_cooling(engine: &'static Engine) {
     let compression = &engine.shards.compression;
     let is_cooling = &engine.compressor.is_cooling;

@@ -53,11 +53,11 @@ const LOOK_BYTES: usize = 512;
 /// The keys that cooling compresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// Those that have cooled.
+    /// The keys that have cooled.
     Regular,
-    /// All but the hot ones.
+    /// All keys but the hot ones.
     BeforeEviction,
-    /// All.
+    /// All keys.
     BeforeRefusal,
 }
 

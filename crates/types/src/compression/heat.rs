@@ -1,4 +1,4 @@
-//! How much a value is in use: a count of its recent uses, which halves with each [`Window`] of time.
+//! The heat of a value: a count of its recent uses, which halves with each [`Window`] of time.
 
 use ochre_base::clock::SteadyTime;
 

@@ -24,7 +24,7 @@ const WALKED_AT_ONCE: usize = 1024;
 /// A use of a table with more fields says too little about its single values, so it adds no heat.
 const USED_AS_A_WHOLE: usize = 128;
 
-/// What a table knows about compression.
+/// A table's dictionaries, its heat, and the progress of its walk.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) dictionaries: Dictionaries,
@@ -62,7 +62,7 @@ impl HashTable {
         self.compression.as_ref().map_or_else(Sizes::default, |it| it.dictionaries.sizes())
     }
 
-    /// How much the values are in use.
+    /// The recent uses of the table's values.
     pub fn heat(&self) -> Heat {
         self.compression.as_ref().map_or_else(Heat::default, |it| it.heat)
     }
