@@ -10,14 +10,17 @@
 //! than a cache miss.
 //!
 //! Invariants: an entry of kind `Object` names a live object and no two entries name the same;
-//! a key keeps its blessing until it is removed; collections are never empty; `expires` of an entry agrees with its segment's deadline count.
+//! a key keeps its blessing until it is removed; collections are never empty; `expires` of an entry
+//! agrees with its segment's deadline count.
 
 mod blessed;
 mod compressed;
 mod defrag;
+mod detached;
 mod due;
 mod labels;
 mod prefetching;
+mod sizes;
 mod slots;
 mod walk;
 
@@ -27,7 +30,7 @@ use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
-use ochre_types::compression::{Compressed, Dictionaries, Dictionary};
+use ochre_types::compression::{Compressed, Dictionaries};
 use ochre_types::pool::Pool;
 use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
@@ -38,10 +41,11 @@ use crate::entry::{
 };
 use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
-use crate::snapshot::{Opens, Ticket, Walk};
+use crate::snapshot::{Opens, Walk};
 
 pub(crate) use compressed::{Piece, Subject};
 pub use defrag::{DbCursor, Defragged};
+pub use detached::{Detached, TakenValue};
 pub use ochre_types::text::{Text, TextBuffer};
 use slots::SlotCounts;
 
@@ -83,32 +87,6 @@ pub enum NewValue<'a> {
     Whole(Value),
     /// A value moved from another key, in its stored form.
     Detached(Detached),
-}
-
-/// A value removed from its key, in its stored form.
-#[derive(Debug)]
-pub enum Detached {
-    /// A small value: its kind and its bytes.
-    Inline(Kind, Vec<u8>),
-    /// A compressed string or small hash, with its dictionary.
-    Compressed(Arc<Dictionary>, Vec<u8>),
-    /// A large value, stored outside its entry.
-    Object(Value),
-    /// A large value that a snapshot is still capturing in parts.
-    Open(Value, Arc<Ticket>),
-}
-
-/// A value removed from its key, with the expiry and access clock that move with it.
-#[derive(Debug)]
-pub struct TakenValue {
-    /// The value in its stored form.
-    pub value: Detached,
-    /// The key's expiry.
-    pub expiry: Option<UnixTime>,
-    /// The key's LRU or LFU access clock.
-    pub access: u32,
-    /// Whether eviction spares the key.
-    pub is_blessed: bool,
 }
 
 /// A borrowed value in its stored form.
@@ -658,99 +636,11 @@ impl Db {
         object.and_then(|index| self.take_object(index))
     }
 
-    /// Removes the key at `slot` and returns its value in stored form, its expiry and its access
-    /// clock: for RENAME and MOVE. O(1) for large values.
-    pub fn detach(&mut self, slot: EntryRef) -> TakenValue {
-        self.capture(slot);
-        let entry = self.entry(slot);
-        let kind = entry.kind;
-        let expiry = entry.expiry;
-        let access = entry.access;
-        let is_blessed = entry.is_blessed();
-        let inline = self.copy_inline(&entry);
-        let object = (kind == Kind::Object).then(|| entry.object());
-        // The ticket is taken first. Otherwise `remove` would keep the value for the snapshot.
-        let ticket = object.and_then(|object| self.opens.as_mut()?.remove(object));
-        let detached = match (self.remove(slot), ticket) {
-            (Some(value), Some(ticket)) => Detached::Open(value, ticket),
-            (Some(value), None) => Detached::Object(value),
-            (None, _) => inline,
-        };
-        self.forget_opens();
-        TakenValue { value: detached, expiry, access, is_blessed }
-    }
-
-    /// Like [`Db::put`], for a value from [`Db::detach`]. The key is blessed only if that one was.
-    pub fn attach(
-        &mut self,
-        key: Key<'_>,
-        slot: Option<EntryRef>,
-        taken: TakenValue,
-    ) -> Option<Value> {
-        if let Some(slot) = slot {
-            self.set_blessed(slot, false);
-        }
-        let old = self.put(key, slot, NewValue::Detached(taken.value), taken.expiry, taken.access);
-        if taken.is_blessed {
-            self.bless(key);
-        }
-        old
-    }
-
-    /// A copy of the value at `slot`: for COPY. O(value).
-    pub fn copy(&self, slot: EntryRef) -> Detached {
-        let entry = self.entry(slot);
-        match self.stored(&entry) {
-            Stored::Object(value) => Detached::Object(value.duplicate()),
-            _ => self.copy_inline(&entry),
-        }
-    }
-
-    fn copy_inline(&self, entry: &Entry<'_>) -> Detached {
-        let bytes = entry.value.to_vec();
-        match entry.kind {
-            Kind::Compressed => {
-                Detached::Compressed(Arc::clone(self.dictionaries.view(&bytes).dictionary), bytes)
-            }
-            kind => Detached::Inline(kind, bytes),
-        }
-    }
-
     /// One step of a scan: see [`Table::scan`].
     pub fn scan<'a>(&'a self, cursor: u64, mut emit: impl FnMut(Entry<'a>)) -> u64 {
         self.table.scan(cursor, Blocks(&self.arena), |value| {
             emit(self.entry_of(value));
         })
-    }
-
-    /// Heap bytes held by the table and by the arena, in that order.
-    pub fn heap_bytes(&self) -> (usize, usize) {
-        (self.table.heap_bytes(), self.arena.held_bytes())
-    }
-
-    /// Memory used by the key at `slot`, including its value and its table slot.
-    pub fn key_bytes(&self, slot: EntryRef) -> usize {
-        self.entry_bytes(&self.entry(slot))
-    }
-
-    /// Like [`Db::entry_bytes`], but takes the elements of a long list as small instead of walking it.
-    pub fn quick_bytes(&self, entry: &Entry<'_>) -> usize {
-        const LONG: usize = 4096;
-        const ELEMENT_BYTES: usize = 64;
-
-        match self.stored(entry) {
-            Stored::Object(Value::List(list)) if list.len() > LONG => list.len() * ELEMENT_BYTES,
-            _ => self.entry_bytes(entry),
-        }
-    }
-
-    /// Memory used by an entry, including its value and its table slot.
-    pub fn entry_bytes(&self, entry: &Entry<'_>) -> usize {
-        let value = match self.stored(entry) {
-            Stored::Object(value) => size_of::<Value>() + value.heap_bytes(),
-            Stored::Inline(..) | Stored::Compressed(_) => 0,
-        };
-        Arena::usable(entry.bytes.len()) + value + 8
     }
 }
 
