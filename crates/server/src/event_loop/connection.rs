@@ -316,6 +316,13 @@ impl Connection {
             if self.over_query_limit(engine, worker, 0) {
                 return Ok(Next::Close);
             }
+            if self.input.has_large_argument()
+                && resources.shared.is_short_of_memory()
+                && !self.session.is_waiting()
+            {
+                // Left to the next command, eviction can come so late that clients are closed instead.
+                self.evict_for_input(self.input.len() + self.input.spare_capacity(), resources);
+            }
 
             if self.has_backlog {
                 // The next turn goes on with the backlog, or with the socket if the backlog waits.
@@ -372,11 +379,8 @@ impl Connection {
             self.starvation = Some(Starvation { since_ms: now_ms, bytes });
         }
         if self.starvation.as_ref().is_some_and(|it| now_ms - it.since_ms < STARVED_MAX_MS) {
-            // The other connections of this iteration need the room too. If keys are in use, the next
-            // attempt evicts them.
-            self.memory();
-            let _ = make_room_between_commands(resources.engine, resources.worker, bytes);
-            return;
+            // The other connections of this iteration need the room too.
+            return self.evict_for_input(bytes, resources);
         }
 
         resources.engine.stats(resources.worker.index).query_limit_disconnections += 1;
@@ -388,6 +392,14 @@ impl Connection {
         self.input = Input::default();
         self.output.buffer().extend_from_slice(b"-ERR not enough memory for the command\r\n");
         self.session.close_after_reply = true;
+    }
+
+    /// Evicts keys to make room for the command on its way in, whose buffer has or needs `bytes`.
+    #[cold]
+    fn evict_for_input(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
+        self.memory();
+        // If the keys are in use, the next attempt or the next command evicts them.
+        let _ = make_room_between_commands(resources.engine, resources.worker, bytes);
     }
 
     fn run_slice(&mut self, resources: &mut ThreadResources<'_>, bytes: &mut [u8]) {
