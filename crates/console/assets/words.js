@@ -428,8 +428,8 @@ export const zh = {
     '{0} 前，用户 {1} 从 {2} 执行。仍可从上一个快照恢复。',
   '{0} ago, by user {1} from {2}. No files are held for it.': '{0} 前，用户 {1} 从 {2} 执行。没有可用的恢复文件。',
   'Commands were refused with {0}, last {1} s ago': '有命令报 {0} 错误，最近一次在 {1} 秒前',
-  'Memory is at maxmemory, and the policy {0} finds nothing to evict.':
-    '内存已达 maxmemory，淘汰策略 {0} 找不到可以淘汰的键。',
+  'Memory is at maxmemory, and the policy {0} finds nothing to evict. Raise maxmemory or delete keys. If any key may be lost, set the policy allkeys-lru.':
+    '内存已达 maxmemory，淘汰策略 {0} 找不到可以淘汰的键。请调大 maxmemory 或删除一些键。如果任何键都可以丢弃，就把策略设为 allkeys-lru。',
   'Fewer replicas answer than min-replicas-to-write requires.': '正常的从节点数量少于 min-replicas-to-write。',
   'Clients write to this replica. Point them at the primary.': '有客户端在写从节点，请改连主节点。',
   'A snapshot or the AOF cannot be written. Do not restart.': 'RDB 或 AOF 文件写入失败，请不要重启。',
@@ -511,7 +511,8 @@ export const zh = {
   'They are not replicated. Set them with ochre-cli --group call.':
     '它们不会被复制，请用 ochre-cli --group call 设置。',
   'The group was founded again {0} ago': '复制组在 {0} 前重建',
-  'Acknowledged writes may be lost.': '已确认的写入可能丢失。',
+  'Acknowledged writes may be lost. Check those from just before that time.':
+    '已确认的写入可能丢失。请核对那之前的最后几笔写入。',
   '{0} is overridden under group-peers': '{0} 覆盖了 group-peers 的默认值',
   'If all nodes crash, all writes since the last snapshot are lost.': '所有节点崩溃时，上次快照之后的写入全部丢失。',
   'If most nodes crash, the group must be founded again, and may lose the last writes.':

@@ -29,8 +29,8 @@ pub(super) fn run(options: &Options, founder: &str) -> Result<()> {
 
     say!(
         "\nAll nodes get the data of {founder}. Acknowledged writes that it lacks are lost, if there \
-         are any.\nStop all nodes of the old group that are not listed here. If they have a \
-         majority, they go on serving."
+         are any.\nIf the old group has further nodes, stop them first, because with a \
+         majority they would go on serving."
     );
     let answer = out::ask("Found a new group from this data? (type 'yes' to accept): ")?;
     ensure!(answer == "yes", "Nothing was changed.");

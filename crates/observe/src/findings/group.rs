@@ -72,7 +72,9 @@ pub(super) fn restarted(evidence: &Evidence<'_>) -> Option<Advice> {
 
     let severity = if age_s < HOUR_S as f64 { Action } else { Look };
     let title = phrase!("The group was founded again {0} ago", duration(age_s.max(1.0)));
-    Some(Advice::new(severity, title, phrase!("Acknowledged writes may be lost."), "nodes".into()))
+    let detail =
+        phrase!("Acknowledged writes may be lost. Check those from just before that time.");
+    Some(Advice::new(severity, title, detail, "nodes".into()))
 }
 
 /// Reports a node that a crash would take out of its group.

@@ -189,7 +189,7 @@ fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
             let policy = report.text(Field::MAXMEMORY_POLICY);
             (
                 phrase!(
-                    "Memory is at maxmemory, and the policy {0} finds nothing to evict.",
+                    "Memory is at maxmemory, and the policy {0} finds nothing to evict. Raise maxmemory or delete keys. If any key may be lost, set the policy allkeys-lru.",
                     policy
                 ),
                 "keys",

@@ -59,7 +59,8 @@ const END_COPY: &str =
     "Once the writes there have stopped and it has them all, send it REPLICAOF NO ONE.";
 const LOST: &str =
     "A majority of the members have lost their data or their IDs, so writes may be lost.";
-const FOUND: &str = "Run ochre-cli --group found NODE, which shows what each node would lose.";
+const FOUND: &str = "Run ochre-cli --group found HOST:PORT with the node that has the newest data. \
+                     It shows what each node would lose, and asks before it acts.";
 
 impl Machine {
     /// Whether this node has lived in the group of its membership.

@@ -102,9 +102,14 @@ impl EventLoop {
             }
             Route::Nowhere(_) if !is_late && !is_crowded() => {}
             Route::Relay(_) | Route::Nowhere(Obstacle::Replica) => {
-                let text =
-                    "This replica reaches no primary. Its log and its doctor have the reason.";
-                self.refuse(index, format!("-MASTERDOWN {text}\r\n").as_bytes());
+                // The doctor gets this reply too, if it is run on this port.
+                let settings = &self.worker.runtime.settings;
+                let port = if settings.port == 0 { settings.tls.port } else { settings.port };
+                let reply = format!(
+                    "-MASTERDOWN This replica reaches no primary. For the reason, run \
+                     ochre-cli --doctor on its port {port}.\r\n"
+                );
+                self.refuse(index, reply.as_bytes());
             }
             Route::Nowhere(obstacle) => {
                 self.refuse(index, format!("-MASTERDOWN {}\r\n", obstacle.text()).as_bytes());
