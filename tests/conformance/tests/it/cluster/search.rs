@@ -176,11 +176,14 @@ fn any_node_gives_the_replies_of_one_server() {
 
     half_move_slot(&cluster);
     compare(&cluster.0[0], "HELLO 2");
-    for kind in ["SEARCH QUERY key", "HYBRID QUERY SEARCH key VSIM @v $v PARAMS 2 v abcdefgh"] {
-        assert_eq!(
-            ask(&cluster.0[0], &format!("FT.PROFILE i {kind}")).matches("Term, key,").count(),
-            3
-        );
+
+    // The corpus changes with the docs, so a shard may lack any word. Each shard has some length.
+    for kind in [
+        "SEARCH QUERY '@length:[0 inf]'",
+        "HYBRID QUERY SEARCH '@length:[0 inf]' VSIM @v $v PARAMS 2 v abcdefgh",
+    ] {
+        let profile = ask(&cluster.0[0], &format!("FT.PROFILE i {kind}"));
+        assert_eq!(profile.matches("Type, NUMERIC,").count(), 3, "{profile}");
     }
 }
 
