@@ -561,11 +561,14 @@ fn packaged_server() -> Result<PathBuf> {
 /// Runs the conformance tests, with their stress tests, against the server of a release. That server has
 /// another compiler profile and another C library than the one that all other steps test.
 pub(crate) fn test_shipped(server: &Path) -> Result<()> {
+    /// These tests replace the server's disk, which only a build with debug assertions allows.
+    const ON_TEST_DISK: &[&str] = &["persistence::power_cut::", "persistence::failing_disk::"];
+
     let mut report = Report::default();
     report.stage("shipped", |tally| {
         let (programs, steps) = ("--test conformance", &[PLAIN, "slow"]);
-        let mut tests = Selection { profile: Optimized, programs, steps, words: &[] }.command()?;
-        count_tests(tests.env("OCHRE_SERVER", server), tally)
+        let selection = Selection { profile: Optimized, programs, steps, words: &[] };
+        count_tests(selection.command_without(ON_TEST_DISK)?.env("OCHRE_SERVER", server), tally)
     });
     report.finish(&[])
 }

@@ -40,7 +40,13 @@ impl Selection<'_> {
 
     /// Builds the programs, and returns the command that runs the chosen tests.
     pub(crate) fn command(&self) -> Result<Command> {
-        let names = self.names()?;
+        self.command_without(&[])
+    }
+
+    /// Like [`Selection::command`], but leaves out the tests whose names begin with one of `prefixes`.
+    pub(crate) fn command_without(&self, prefixes: &[&str]) -> Result<Command> {
+        let mut names = self.names()?;
+        names.retain(|name| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
         // Without a name, the programs would run all their tests.
         ensure!(!names.is_empty(), "the steps {:?} have no such test", self.steps);
 
