@@ -44,6 +44,9 @@ redis-cli CONFIG REWRITE                                   # what is in force, i
   Other modules are refused, and so are `sentinel` lines in the file of a server that is no sentinel.
 ";
 
+/// The directive whose default depends on the machine, so the table's is only a placeholder.
+const BY_MACHINE: &str = "io-threads";
+
 #[test]
 fn the_document_is_up_to_date() {
     compare("docs/configuration.md", document());
@@ -64,7 +67,11 @@ fn annotated() -> String {
 "
     .to_owned();
     for row in TABLE.iter().filter(|row| matches!(row.status, Status::Live) && !row.hidden) {
-        let default = if row.default.is_empty() { "\"\"" } else { row.default };
+        let default = match row.default {
+            _ if row.name == BY_MACHINE => "<the number of cores>",
+            "" => "\"\"",
+            default => default,
+        };
         let doc = row.doc.replace('`', "");
         let value = value(row.kind).replace('`', "");
         out += &format!("\n## {doc}\n## Value: {value}.\n# {} {default}\n", row.name);
@@ -152,7 +159,11 @@ fn names(row: &Directive) -> String {
 }
 
 fn default(row: &Directive) -> String {
-    if row.default.is_empty() { "(empty)".into() } else { format!("`{}`", row.default) }
+    match row.default {
+        _ if row.name == BY_MACHINE => "the cores".into(),
+        "" => "(empty)".into(),
+        default => format!("`{default}`"),
+    }
 }
 
 /// Describes a directive's kind for the documentation table.
