@@ -1,10 +1,10 @@
 #!/usr/bin/python3
 """Runs a small production with all features at once, and checks that nothing is lost and nothing grows.
 
-Three servers form a synchronous group under three sentinels. They have TLS, ACL users, the AOF,
-volatile-adaptive at maxmemory, compression, an index and backups. Their metrics are scraped. The clients
-use redis-py, and their rate rises and falls. In each cycle one process is killed, but never the first
-server: its resources are plotted. If it is the primary, the sentinels move that role first.
+Three servers form a group that elects by itself. They have TLS, ACL users, the AOF, volatile-adaptive at
+maxmemory, compressed strings and hashes, an index and backups. Their metrics are scraped. The clients use
+redis-py on the primary-port of any node, and their rate rises and falls. In each cycle one server is killed,
+but never the first: its resources are plotted. If it is the leader, it hands that role over first.
 
 Needs Debian's python3-redis and python3-matplotlib.
 """
@@ -38,11 +38,14 @@ SAMPLES_PER_CYCLE = 6
 TOLERANCE = 1.1
 FIGURES = {"resident MB": 4, "threads": 4, "descriptors": 8, "disk MB": 10, "CPU µs per request": 30}
 # The errors of a failover. After them, the outcome of a write is unknown.
-OUTAGES = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)
+OUTAGES = (redis.ConnectionError, redis.TimeoutError)
+OUTAGE_REPLIES = ("NOSYNCREPLICAS", "MASTERDOWN")
 
-COMMON = """port 0
+SETTINGS = """port 0
 bind 127.0.0.1
 tls-port {port}
+tls-primary-port {primary_port}
+group-peers {peers}
 tls-cert-file {work}/server.crt
 tls-key-file {work}/server.key
 tls-ca-cert-file {work}/ca.crt
@@ -50,14 +53,9 @@ tls-replication yes
 metrics-port {metrics_port}
 user default off
 user admin on >admin ~* &* +@all
-"""
-SERVER = """user shop on >shop ~* +@all -@admin -@dangerous
-user replica on >replica +psync +replconf +ping
-masteruser replica
-masterauth replica
-min-sync-replicas 1
-appendonly yes
-appendfsync always
+user shop on >shop ~* +@all -@admin -@dangerous
+masteruser admin
+masterauth admin
 auto-aof-rewrite-min-size 16mb
 maxmemory 32mb
 maxmemory-policy volatile-adaptive
@@ -67,14 +65,6 @@ backup-schedule 100
 backup-keep-hourly 1
 backup-keep-daily 0
 backup-keep-weekly 0
-"""
-SENTINEL = """sentinel monitor shop 127.0.0.1 {primary} 2
-sentinel auth-user shop admin
-sentinel auth-pass shop admin
-sentinel sentinel-user admin
-sentinel sentinel-pass admin
-sentinel down-after-milliseconds shop 3000
-sentinel failover-timeout shop 10000
 """
 
 
@@ -112,17 +102,18 @@ def login(work, user):
 
 
 class Node:
-    """A server or a sentinel."""
+    """A server of the group. `members` has the `port` of each."""
 
     ports = free_ports()
 
-    def __init__(self, work, program, settings, *options):
-        self.port, self.metrics_port = next(Node.ports), next(Node.ports)
+    def __init__(self, work, program, port, members):
+        self.port, self.primary_port, self.metrics_port = port, next(Node.ports), next(Node.ports)
         self.directory = work / str(self.port)
         self.directory.mkdir()
-        (self.directory / "ochre.conf").write_text((COMMON + settings).format(work=work, **vars(self)))
+        peers = " ".join(f"127.0.0.1:{it}" for it in members)
+        (self.directory / "ochre.conf").write_text(SETTINGS.format(work=work, peers=peers, **vars(self)))
 
-        self.words = [program, "./ochre.conf", *options]
+        self.words = [program, "./ochre.conf"]
         self.admin = redis.Redis("127.0.0.1", self.port, **login(work, "admin"))
         self.process = None
 
@@ -162,16 +153,36 @@ class Node:
 
 
 class Shop:
-    """One client. It caches pages, changes and searches products, and sets one bit for each order."""
+    """One client. It caches pages, keeps sessions, changes and searches products, and sets one bit for each order.
 
-    def __init__(self, number, primary, text):
-        self.number, self.primary, self.text = number, primary, text
+    After an error it turns to the next of the `addresses`, as a load balancer would.
+    """
+
+    def __init__(self, number, addresses, text):
+        self.number, self.text = number, text
+        self.addresses = itertools.cycle(addresses)
+        self.primary = next(itertools.islice(self.addresses, number, None))
         self.orders = []
-        self.requests = self.outages = 0
+        self.requests = self.outages = self.sessions_read = 0
 
     def page(self, number):
         start = number * 7919 % (len(self.text) - 4000)
         return self.text[start : start + 500 + number % 3500]
+
+    def visit(self):
+        """Reads a session and updates one field, as Spring Session does. A few are hot, and a few are large hashes."""
+        number = int(5000 ** random.random())
+        key = f"session:{self.number}:{number}"
+        fields = {f"attribute:{it}".encode(): self.page(number + it)[:900] for it in range(3 if number % 20 else 30)}
+
+        stored = self.primary.hgetall(key)
+        stored.pop(b"seen", None)
+        assert stored in ({}, fields), f"{key} is wrong"
+        self.sessions_read += bool(stored)
+
+        # If the session is evicted meanwhile, it has only this field, and the next visit fills it.
+        writes = self.primary.pipeline().hset(key, mapping={"seen": time.time(), **({} if stored else fields)})
+        self.requests += len(writes.expire(key, 600).execute()) + 1
 
     def serve(self, order):
         numbers = [int(1_000_000 ** random.random()) for _ in range(8)]
@@ -197,12 +208,14 @@ class Shop:
                 return
 
             try:
+                self.visit()
                 self.serve(order)
             except redis.RedisError as error:
-                if not isinstance(error, OUTAGES) and "NOSYNCREPLICAS" not in str(error):
+                if not isinstance(error, OUTAGES) and not any(it in str(error) for it in OUTAGE_REPLIES):
                     raise
                 self.outages += 1
                 self.primary.connection_pool.disconnect()
+                self.primary = next(self.addresses)
 
     def lost(self):
         bits = self.primary.get(f"orders:{self.number}").ljust(self.orders[-1] // 8 + 1, b"\0")
@@ -212,43 +225,39 @@ class Shop:
 class Production:
     def __init__(self, work, program):
         make_certificates(work)
-        self.survivor = Node(work, program, SERVER)
-        port = self.survivor.port
-        self.servers = [self.survivor] + [Node(work, program, f"{SERVER}replicaof 127.0.0.1 {port}\n") for _ in range(2)]
-        self.sentinels = [Node(work, program, SENTINEL.format(primary=port), "--sentinel") for _ in range(3)]
-        self.nodes = self.servers + self.sentinels
+        members = [next(Node.ports) for _ in range(3)]
+        self.nodes = [Node(work, program, port, members) for port in members]
+        self.survivor = self.nodes[0]
 
-        addresses = [("127.0.0.1", it.port) for it in self.sentinels]
-        self.finder = redis.Sentinel(addresses, sentinel_kwargs=login(work, "admin"), **login(work, "shop"))
+        def addresses():
+            return [redis.Redis("127.0.0.1", it.primary_port, **login(work, "shop")) for it in self.nodes]
+
         text = b"".join(path.read_bytes() for path in sorted(ROOT.glob("crates/**/*.rs")))
-        self.shops = [Shop(number, self.finder.master_for("shop"), text) for number in range(CLIENTS)]
+        self.shops = [Shop(number, addresses(), text) for number in range(CLIENTS)]
 
         # One row of FIGURES for each sample.
         self.samples = []
 
-    def primary(self):
-        _, port = self.finder.discover_master("shop")
-        return next(it for it in self.servers if it.port == port)
+    def leader(self):
+        return next((it for it in self.nodes if it.admin.info("replication").get("sync_state") == "leader"), None)
 
     def is_whole(self):
-        members = [it for it in self.primary().admin.info("replication").values() if isinstance(it, dict)]
-        views = [it.admin.sentinel_master("shop") for it in self.sentinels]
-        are_known = all((it["num-slaves"], it["num-other-sentinels"], it["flags"]) == (2, 2, "master") for it in views)
-        return are_known and sum(it.get("state") == "up" for it in members) == 3
+        fields = leader.admin.info("replication") if (leader := self.leader()) else {}
+        return sum(it.get("state") == "up" for name, it in fields.items() if name.startswith("sync_node") and isinstance(it, dict)) == 3
 
     def start(self):
         for node in self.nodes:
             node.start()
         wait_until("the group is whole", self.is_whole)
-        self.survivor.admin.execute_command(*"FT.CREATE products PREFIX 1 product: SCHEMA text TEXT code TAG".split())
+        self.leader().admin.execute_command(*"FT.CREATE products PREFIX 1 product: SCHEMA text TEXT code TAG".split())
 
     def strike(self, number):
-        """Kills the primary in every second cycle, and any other node in the rest."""
-        if number % 2 == 0 and self.primary() is self.survivor:
-            wait_until("a failover begins", lambda: self.sentinels[0].admin.execute_command("SENTINEL FAILOVER shop"))
-            wait_until("the role has moved", lambda: self.primary() is not self.survivor and self.is_whole())
+        """Kills the leader in every second cycle, and any node but the first in the rest."""
+        if number % 2 == 0 and self.leader() is self.survivor:
+            self.survivor.admin.execute_command("FAILOVER")
+            wait_until("the role has moved", lambda: self.leader() not in (None, self.survivor) and self.is_whole())
 
-        victim = self.primary() if number % 2 == 0 else random.choice(self.nodes[1:])
+        victim = self.leader() if number % 2 == 0 else random.choice(self.nodes[1:])
         victim.kill()
         time.sleep(random.uniform(0, 10))
 
@@ -256,7 +265,7 @@ class Production:
         wait_until("the group is whole again", self.is_whole)
 
     def totals(self):
-        return sum(it.cpu_seconds() for it in self.servers), sum(it.requests for it in self.shops)
+        return sum(it.cpu_seconds() for it in self.nodes), sum(it.requests for it in self.shops)
 
     def sample(self, seconds):
         """CPU time is summed over the servers, because their roles change."""
@@ -299,11 +308,13 @@ class Production:
             if ("temp" in path.name or "tmp" in path.name) and status.st_mtime < time.time() - 30:
                 yield f"{path} is left over"
 
-        infos = [it.admin.info() | it.admin.info("cache") for it in self.servers]
+        infos = [it.admin.info() | it.admin.info("cache") for it in self.nodes]
         for field in ["evicted_keys", "expired_keys", "compressed_values", "aof_rewrites"]:
             if not any(it[field] for it in infos):
                 yield f"the run proves too little: {field} is 0"
-        if not any(path.parent.name == "backups" for node in self.servers for path, _ in node.files()):
+        if not all(it.sessions_read for it in self.shops):
+            yield "the run proves too little: a client has found no session"
+        if not any(path.parent.name == "backups" for node in self.nodes for path, _ in node.files()):
             yield "there is no backup"
 
     def plot(self, path, minutes):
