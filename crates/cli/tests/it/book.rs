@@ -1,38 +1,183 @@
-//! Runs the `console` blocks of the book's first chapters. `cargo xtask tidy` checks its links.
+//! Runs the `console` blocks of the README and the task pages. `cargo xtask tidy` checks their links.
 //!
 //! Each command must succeed, and print the lines that the page shows. It is repeated until it does,
-//! as a reader would. The ports 6379 and 6380 stand for those of the test's servers.
+//! as a reader would. The hosts and ports of a page stand for those of the test's servers.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Program, Server, TempDir};
+use ochre_testkit::raw::{wait_for, wait_until};
+use ochre_testkit::{Program, Server, TempDir, free_port};
 
+use crate::group_peers::Node;
 use crate::{CLI, cli, command, run};
+
+/// The password in the examples.
+const PASSWORD: &str = "a-long-secret";
 
 fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
 }
 
-fn follow_page(path: &Path, ports: [u16; 2]) {
-    let page = std::fs::read_to_string(path).unwrap();
-    let blocks = page.split("```console").skip(1).map(|rest| rest.split("```").next().unwrap());
-    let steps = Vec::from_iter(blocks.flat_map(|block| block.split("\n$ ").skip(1)));
-    assert!(!steps.is_empty(), "{} has no command", path.display());
-    for step in steps {
-        let step = step.replace("6379", "{0}").replace("6380", &ports[1].to_string());
-        let step = step.replace("{0}", &ports[0].to_string());
-        let (line, shown) = step.split_once('\n').unwrap_or((&step, ""));
+/// The text of each block in `language` on a page.
+fn blocks(page: &Path, language: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(page).unwrap();
+    let fence = format!("```{language}");
+    assert!(text.contains(&fence), "{} has no such block", page.display());
+    text.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_owned()).collect()
+}
+
+/// Whether `output` has the line that a page shows. In a table, the widths and the counters may differ.
+fn has_line(output: &str, shown: &str) -> bool {
+    let is_number = |word: &str| word.parse::<u64>().is_ok();
+    let is_same_row = |line: &str| {
+        let [cells, expected] = [line, shown].map(|it| Vec::from_iter(it.split_whitespace()));
+        cells.len() == expected.len()
+            && cells.iter().zip(&expected).all(|(a, b)| a == b || is_number(a) && is_number(b))
+    };
+    shown == "..."
+        || output.contains(shown)
+        || shown.contains("   ") && output.lines().any(is_same_row)
+}
+
+/// Runs the commands of a block. `ochre-cli` gets `port` by default, and the answer "yes" to any question.
+fn follow_block(page: &Path, block: &str, port: u16) {
+    let mut exports = String::new();
+    for step in block.split("\n$ ").skip(1) {
+        let (line, shown) = step.split_once('\n').unwrap_or((step, ""));
+        if line.starts_with("export ") {
+            exports += &format!("{line}; ");
+        }
         let line = line.replace("cargo run --quiet --bin ochre-cli --", "ochre-cli");
-        let line = line.replace("ochre-cli", &format!("{CLI} --no-raw -p {}", ports[0]));
+        let line = line.replace("ochre-cli", &format!("{CLI} --no-raw -p {port}"));
+
         let mut shell = command("bash", "-o pipefail -c");
-        shell.arg(&line);
-        wait_until(&format!("{}: {step}", path.display()), || {
-            let ran = run(&mut shell, b"");
-            let is_printed = |line: &str| line == "..." || ran.output.contains(line);
-            ran.code == Some(0) && shown.lines().all(is_printed)
+        shell.arg(format!("{exports}{line}"));
+        // A terminal echoes the answer, but a pipe does not.
+        let answer = if shown.contains("): yes") { "yes\n" } else { "" };
+        let shown = shown.replace("): yes", "):");
+        let mut outputs = BTreeSet::new();
+        wait_until(&format!("{}: {step}", page.display()), || {
+            let ran = run(&mut shell, answer.as_bytes());
+            // Only a test that fails shows this.
+            if outputs.insert(format!("{ran:?}")) {
+                println!("$ {line}\n{}{}", ran.output, ran.errors);
+            }
+            ran.code == Some(0) && shown.lines().all(|line| has_line(&ran.output, line))
         });
+    }
+}
+
+/// Follows a page about one or two servers, whose ports it calls 6379 and 6380.
+fn follow_page(page: &Path, ports: [u16; 2]) {
+    for block in blocks(page, "console") {
+        let block = block.replace("6379", "{0}").replace("6380", &ports[1].to_string());
+        follow_block(page, &block.replace("{0}", &ports[0].to_string()), ports[0]);
+    }
+}
+
+/// Three machines with the first configuration file of a page. Each has its own ports on loopback.
+struct Machines {
+    page: PathBuf,
+    hosts: Vec<Host>,
+}
+
+struct Host {
+    node: Node,
+    /// The lines of its configuration file.
+    lines: String,
+    /// Each port of the page, with the one that stands for it. The first is `port`.
+    ports: Vec<(&'static str, u16)>,
+}
+
+impl Machines {
+    fn start(page: &str, names: &[&'static str]) -> Self {
+        let page = docs().join(page);
+        let file = blocks(&page, "text").remove(0).replace(PASSWORD, "sesame");
+        let ports = [(); 3].map(|()| Vec::from_iter(names.iter().map(|it| (*it, free_port()))));
+        let peers = Vec::from_iter(ports.iter().map(|it| format!("127.0.0.1:{}", it[0].1)));
+
+        let hosts = ports.map(|ports| {
+            let translate = |line: &str| match line.split_once(' ') {
+                Some(("bind", _)) | None => None,
+                Some(("group-peers", _)) => Some(format!("group-peers {}", peers.join(" "))),
+                Some((name, value)) => match ports.iter().find(|it| it.0 == value) {
+                    Some((_, port)) => Some(format!("{name} {port}")),
+                    None => Some(line.to_owned()),
+                },
+            };
+            let lines = Vec::from_iter(file.lines().filter_map(translate)).join("\n");
+            Host { node: Node::new(ports[0].1, &lines), lines, ports }
+        });
+        Self { page, hosts: hosts.into() }
+    }
+
+    /// Waits for a leader, and renames the hosts so that it has the place `at` among `a`, `b` and `c`.
+    fn name_leader(&mut self, at: usize) {
+        let leads = |host: &mut Host| {
+            host.node.server.is_alive() && host.node.field("sync_state") == "leader"
+        };
+        let leader = wait_for("a node leads", || self.hosts.iter_mut().position(leads));
+        self.hosts.swap(at, leader);
+    }
+
+    /// Runs one of the page's `console` blocks.
+    fn follow(&self, index: usize) {
+        let mut block = blocks(&self.page, "console").remove(index).replace(PASSWORD, "sesame");
+        block = block.replace("REPLICA_HOST", "b");
+
+        for (name, host) in ["a", "b", "c"].iter().zip(&self.hosts) {
+            for (shown, port) in &host.ports {
+                block = block
+                    .replace(&format!("-h {name} -p {shown}"), &format!("-p {port}"))
+                    .replace(&format!("{name}:{shown}"), &format!("127.0.0.1:{port}"))
+                    .replace(
+                        &format!("\"{name}\"\n2) \"{shown}\""),
+                        &format!("\"127.0.0.1\"\n2) \"{port}\""),
+                    );
+            }
+            let (_, default) = host.ports.iter().find(|it| it.0 == "6379").unwrap();
+            block = block.replace(&format!("-h {name} "), &format!("-p {default} "));
+        }
+        follow_block(&self.page, &block, self.hosts[0].node.server.port());
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_group_starts_fails_over_and_is_founded_again_as_its_page_shows() {
+    for page in ["group.md", "zh-CN/group.md"] {
+        let mut machines = Machines::start(page, &["6380", "6379"]);
+        machines.name_leader(0);
+        machines.follow(0);
+
+        machines.hosts[0].node.server.kill();
+        machines.follow(1);
+
+        // Two nodes lose their files. The third is a follower, from which they cannot copy.
+        machines.name_leader(1);
+        machines.hosts[1].node.server.kill();
+        for host in &mut machines.hosts[..2] {
+            host.node = Node::new(host.ports[0].1, &host.lines);
+        }
+        machines.hosts[2].node.awaits_advice("--group found");
+        machines.follow(2);
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn the_ports_for_one_address_and_for_sentinel_clients_work_as_their_pages_show() {
+    for dir in ["", "zh-CN/"] {
+        let machines = Machines::start(&format!("{dir}primary-port.md"), &["6380", "6379"]);
+        let follow = format!("REPLICAOF 127.0.0.1 {}", machines.hosts[0].node.server.port());
+        machines.hosts[1].node.server.client().ok(&follow);
+        machines.follow(0);
+
+        let mut machines = Machines::start(&format!("{dir}sentinel-port.md"), &["6379", "26379"]);
+        machines.name_leader(1);
+        machines.follow(0);
     }
 }
 

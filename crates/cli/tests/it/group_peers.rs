@@ -9,14 +9,14 @@ use ochre_testkit::{Server, TempDir, free_port, set_login};
 use crate::{CLI, Ran, address, cli, command, run};
 
 /// A server with a configuration file and a directory that outlive its process.
-struct Node {
-    server: Server,
+pub(crate) struct Node {
+    pub(crate) server: Server,
     dir: TempDir,
 }
 
 impl Node {
     /// The file has no `masterauth`, because the tool must supply it.
-    fn new(port: u16, lines: &str) -> Self {
+    pub(crate) fn new(port: u16, lines: &str) -> Self {
         let dir = TempDir::new("group");
         let common = "bind 127.0.0.1\nsave \"\"\nrepl-diskless-sync-delay 0\nio-threads 1";
         fs::write(dir.join("conf"), format!("{common}\n{lines}\n")).unwrap();
@@ -38,7 +38,7 @@ impl Node {
         self.server = Self::start(&self.dir, self.server.port());
     }
 
-    fn field(&self, name: &str) -> String {
+    pub(crate) fn field(&self, name: &str) -> String {
         self.server.client().find_info("replication", name).unwrap_or_default()
     }
 
@@ -46,7 +46,7 @@ impl Node {
         fs::read_to_string(self.dir.join("conf")).unwrap().lines().any(|it| it.starts_with(start))
     }
 
-    fn awaits_advice(&self, words: &str) -> String {
+    pub(crate) fn awaits_advice(&self, words: &str) -> String {
         wait_for(words, || {
             Some(cli(&self.server, "--doctor").output).filter(|it| it.contains(words))
         })
