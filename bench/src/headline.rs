@@ -1,6 +1,7 @@
 //! The figures of the README's first screen: Ochre, Redis and Valkey, in the units that people quote.
 //!
-//! The servers take turns, and each figure is the median of [`ROUNDS`] rounds.
+//! The servers take turns, and each figure is the median of `--pairs` rounds. The page also has the
+//! lowest and the highest round, so that a reader can tell a difference from noise.
 
 use std::fmt::Write as _;
 
@@ -14,7 +15,6 @@ use crate::stats::median;
 use crate::workload::{self, Data, WORKLOADS};
 use crate::{persistence, slow};
 
-const ROUNDS: usize = 3;
 /// Duration of one measurement of throughput, in seconds.
 const SECONDS: f64 = 4.0;
 const SERVERS: [&str; 3] = ["Ochre", "Redis 8.8", "Valkey 9.1"];
@@ -30,8 +30,8 @@ const FIGURES: [(&str, &str); 6] = [
     ("that ZUNIONSTORE itself", "ms"),
 ];
 
-const NOTES: &str = "Medians of three rounds, in which the servers take turns. Servers and clients share all \
-    CPUs.\n\n\
+const NOTES: &str = "Medians of the rounds, with the lowest and the highest. The servers take turns, and share all \
+    CPUs with the clients.\n\n\
     - GET and SET: 50 clients on a million keys, for 4 s. The pipeline has 16 commands. Each server has \
     `appendonly yes` and `appendfsync everysec`, and its default number of threads.\n\
     - Memory: resident, for keys of 16 bytes and values of 32. During the snapshot, 50 clients overwrite random keys \
@@ -45,20 +45,22 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let programs = [&options.ochre, &Program::At(redis), &options.peer];
     let mut rounds = [const { Vec::new() }; SERVERS.len()];
     let mut notes = format!("{NOTES}\nThe rounds, in the order of the rows:\n\n");
-    for _ in 0..ROUNDS {
+    for _ in 0..options.pairs {
         for (at, program) in programs.into_iter().enumerate() {
             let figures = measure(options, program)?;
             writeln!(notes, "- {}: {figures:.0?}", SERVERS[at])?;
             rounds[at].push(figures);
         }
     }
-    let rows: [[f64; 3]; 6] = std::array::from_fn(|figure| {
-        rounds.each_ref().map(|all| median(&Vec::from_iter(all.iter().map(|round| round[figure]))))
-    });
+
     let mut table = Table::new(&[&[""][..], &SERVERS].concat());
-    for ((name, unit), values) in FIGURES.into_iter().zip(rows) {
-        table.row(&[&[name.to_owned()][..], &values.map(|value| quoted(value, unit))].concat());
-    }
+    let rows: [[f64; 3]; 6] = std::array::from_fn(|figure| {
+        let (name, unit) = FIGURES[figure];
+        let values = rounds.each_ref().map(|all| Vec::from_iter(all.iter().map(|it| it[figure])));
+        let cells = values.each_ref().map(|values| with_range(values, unit));
+        table.row(&[&[name.to_owned()][..], &cells].concat());
+        values.map(|values| median(&values))
+    });
     report::write(options, "headline", "Headline", &table, &notes, &chart(&rows)?)
 }
 
@@ -80,6 +82,13 @@ fn rate(options: &Options, server: &Server, name: &str, pipeline: u32) -> Result
     let regime = Regime { name: "shared", pipeline, server_cpus: "", client_cpus: "0-1023" };
     let requests = driver::requests_for(&options.client, server, workload, &regime, SECONDS)?;
     Ok(driver::run(&options.client, server, workload, &regime, requests)?.rps)
+}
+
+/// The median of some rounds with their range, such as `10 ms (9 to 12)`.
+fn with_range(values: &[f64], unit: &str) -> String {
+    let [lowest, highest] = [f64::min, f64::max]
+        .map(|pick| quoted(values.iter().copied().reduce(pick).unwrap_or(0.0), ""));
+    format!("{} ({lowest}to {})", quoted(median(values), unit), highest.trim_end())
 }
 
 /// A figure with two significant digits, commas and its unit, such as `870,000 req/s`.
