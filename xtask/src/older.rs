@@ -8,8 +8,10 @@ use anyhow::Result;
 
 use crate::{cargo, root, succeed};
 
-/// The oldest commits that can run beside this one, each with its `min-sync-replicas`.
-pub(crate) const COMMITS: [(&str, &str); 2] = [("bcdb261f", "0"), ("34e17075", "1")];
+/// Commits that can run beside this one, each with its `min-sync-replicas`: the oldest for each mode, and
+/// the last one before groups, compressed hashes and the types of Redis 8.12.
+pub(crate) const COMMITS: [(&str, &str); 3] =
+    [("bcdb261f", "0"), ("34e17075", "1"), ("1df0a680", "1")];
 
 /// Builds the server and the client of a commit, unless they exist. Returns their directory.
 pub(crate) fn programs(commit: &str) -> Result<PathBuf> {
