@@ -23,7 +23,7 @@
 //! Lock: the pool's mutex is a leaf.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{LazyLock, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -57,12 +57,14 @@ static MEASURE: OnceLock<Measure> = OnceLock::new();
 static MEMORY_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static IS_SHORT: Local<AtomicBool> = Local::new(AtomicBool::new(false));
+/// Bytes of the buffers that threads are allocating right now, which a measurement may miss.
+static ARRIVING_BUFFERS: Local<AtomicUsize> = Local::new(AtomicUsize::new(0));
 static POOL: Local<LazyLock<Pool>> = Local::new(LazyLock::new(Pool::default));
 
 thread_local! {
     /// Bytes that [`note_allocation`] has counted since its last measurement.
     static UNMEASURED: Cell<usize> = const { Cell::new(0) };
-    /// Bytes that [`has_room_for_buffer`] has granted since its last measurement.
+    /// Bytes that [`allocate_buffer`] has granted since its last measurement.
     static UNMEASURED_BUFFERS: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -118,21 +120,31 @@ pub fn spare(wanted: usize) -> usize {
     measure(wanted.saturating_add(kept)).saturating_sub(kept)
 }
 
-/// Whether a connection may allocate a buffer of `bytes` now. A thread measures once for each step
-/// that it grants, however many connections share that step.
+/// Calls `allocate` if there is room for a connection's buffer of `bytes`, and returns whether there is.
+/// A thread measures once for each step that it grants, however many connections share that step.
+///
+/// `allocate` should make the pages resident, because otherwise the same room is granted again.
 #[inline]
-pub fn has_room_for_buffer(bytes: usize) -> bool {
+pub fn allocate_buffer(bytes: usize, allocate: impl FnOnce()) -> bool {
+    if bytes == 0 {
+        return true;
+    }
     let granted = UNMEASURED_BUFFERS.get().saturating_add(bytes);
-    if bytes == 0 || granted <= step() {
+    if granted <= step() {
         UNMEASURED_BUFFERS.set(granted);
+        allocate();
         return true;
     }
 
+    let with_others = ARRIVING_BUFFERS.get().fetch_add(bytes, SeqCst).saturating_add(bytes);
     // Ordinary commands must not starve behind clients that are closed only at a deficit.
-    let has_room = if bytes <= SMALL_BUFFER { deficit() == 0 } else { bytes <= spare(bytes) };
+    let has_room =
+        if bytes <= SMALL_BUFFER { deficit() == 0 } else { with_others <= spare(with_others) };
     if has_room {
         UNMEASURED_BUFFERS.set(0);
+        allocate();
     }
+    ARRIVING_BUFFERS.get().fetch_sub(bytes, SeqCst);
     has_room
 }
 

@@ -57,6 +57,27 @@ enum Large {
     Complete(LargeArgument),
 }
 
+/// The buffer of [`SCRATCH`] bytes that all connections of an event loop read into. It is allocated on
+/// demand, so that a dormant loop can do without it.
+#[derive(Debug, Default)]
+pub struct Scratch(Box<[u8]>);
+
+impl Scratch {
+    /// The buffer. Its content means nothing.
+    #[inline]
+    pub fn get(&mut self) -> &mut [u8] {
+        if self.0.is_empty() {
+            self.0 = vec![0; SCRATCH].into_boxed_slice();
+        }
+        &mut self.0
+    }
+
+    /// Frees the buffer until it is needed again.
+    pub fn release(&mut self) {
+        self.0 = Box::default();
+    }
+}
+
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Got {

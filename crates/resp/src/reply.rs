@@ -337,6 +337,13 @@ impl<'a> Reply<'a> {
     /// Writes a bulk string. An [`Output`](crate::Output) keeps a reference instead of a copy.
     #[inline(never)]
     pub fn shared_bulk(&mut self, bytes: &Arc<Vec<u8>>) {
+        // A transaction that reads and changes a string in turns makes a copy each time. The read asks
+        // for the next one, so that the reply is given up before a write is refused.
+        let is_between_writes = token::is_stoppable() && token::phase() == token::Phase::Written;
+        if is_between_writes && token::reserve(bytes.len().min(token::spent())).is_err() {
+            return;
+        }
+
         self.bulk_header(bytes.len());
         match &mut self.chain {
             Some(chain) => {

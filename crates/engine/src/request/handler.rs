@@ -16,6 +16,7 @@ use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{HandlerError, HandlerResult};
+use crate::request::copies;
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
 use crate::worker::{Caller, Worker};
@@ -154,6 +155,8 @@ const REPORT_BYTES: usize = 1024;
 
 /// Calls the handler of a session or server command. An error rolls the reply back.
 pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> HandlerResult {
+    copies::reserve(cx, row, args)?;
+
     let start = cx.out.end();
     let result = table::handler(cx.engine.registry, row).call(cx, args, row);
     // A transaction can repeat a long report, such as INFO, until the memory is full.

@@ -4,7 +4,7 @@
 //! 2. [`prefetch`] loads the keys' memory into the CPU cache.
 //! 3. `gate` refuses, queues or delays a command. Its table `RULES` lists every reason.
 //! 4. `admit` gives it its locks and its time, or a ticket.
-//! 5. `handler` runs it.
+//! 5. `handler` runs it, if `copies` finds room for its arguments.
 //! 6. `commit` makes all its effects visible.
 //!
 //! [`run`] leads a command through steps 3 to 6.
@@ -19,6 +19,7 @@ pub mod apply;
 pub mod batch;
 pub mod blocking;
 pub(crate) mod commit;
+mod copies;
 pub mod delivery;
 pub(crate) mod detach;
 pub(crate) mod gate;

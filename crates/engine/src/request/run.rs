@@ -13,6 +13,7 @@ use crate::cluster::{self, gather};
 use crate::context::Context;
 use crate::request::admit::{self, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
+use crate::request::copies;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
 use crate::request::{blocking, detach, replayed, services, watch};
@@ -417,8 +418,10 @@ pub(crate) fn run_for_client(
 ) -> Option<Box<ochre_command::ctx::Block>> {
     let reply_max = reply_max(cx.worker, cx.session);
     let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
-    let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
-    let result = handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply);
+    let result = copies::reserve(cx, call.row, call.args).and_then(|()| {
+        let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
+        handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply)
+    });
     result.unwrap_or_else(|error| {
         fail(cx, call.row, &error);
         None

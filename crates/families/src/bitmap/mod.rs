@@ -71,7 +71,7 @@ pub(crate) fn with_bytes_mut<R>(
     data.touch(key, entry_ref);
 
     let db = data.db_mut(key);
-    if let Some(large) = db.blob_mut(entry_ref) {
+    if let Some(large) = db.blob_mut(entry_ref)? {
         if large.capacity() < len {
             let spare = (len / SPARE_PART).min(SPARE_MAX);
             large.reserve_exact(memory::class(len + spare) - large.len());

@@ -61,6 +61,7 @@ fn append(ctx: &mut Ctx<'_>) -> Result {
         Some(entry_ref) => {
             let len = ctx.data.text_at(key, entry_ref)?.length();
             let end = within_limit(ctx, len, tail.len())?;
+            token::reserve(tail.len())?;
             overwrite(ctx, key, entry_ref, len, tail)?;
             end
         }
@@ -88,7 +89,7 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let end = within_limit(ctx, offset, part.len())?;
-    if offset > len {
+    if end > len {
         token::reserve(end - len)?;
     }
 
@@ -125,7 +126,7 @@ fn overwrite(
     ctx.data.touch(key, entry_ref);
 
     let db = ctx.data.db_mut(key);
-    if let Some(large) = db.blob_mut(entry_ref) {
+    if let Some(large) = db.blob_mut(entry_ref)? {
         if large.capacity() < end {
             let spare = (end / SPARE_PART).min(SPARE_MAX);
             large.reserve_exact(memory::class(end + spare) - large.len());

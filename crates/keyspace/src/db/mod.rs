@@ -29,6 +29,7 @@ use std::sync::Arc;
 use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
+use ochre_base::token::{self, Stop};
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::compression::{Compressed, Dictionaries};
 use ochre_types::pool::Pool;
@@ -578,18 +579,22 @@ impl Db {
     }
 
     /// Mutably borrows a large string; `None` for other values.
-    pub fn blob_mut(&mut self, slot: EntryRef) -> Option<&mut Vec<u8>> {
+    ///
+    /// # Errors
+    ///
+    /// A pending reply may share the string, which is then copied. Fails if the budget has no room for that.
+    pub fn blob_mut(&mut self, slot: EntryRef) -> Result<Option<&mut Vec<u8>>, Stop> {
         self.capture(slot);
         let entry = self.entry(slot);
-        if entry.kind != Kind::Object {
-            return None;
+        let object = (entry.kind == Kind::Object).then(|| entry.object());
+        let Some(Value::Str(blob)) = object.and_then(|index| self.objects.get_mut(index)) else {
+            return Ok(None);
+        };
+
+        if Arc::strong_count(blob) > 1 {
+            token::reserve(blob.len())?;
         }
-        let index = entry.object();
-        match self.objects.get_mut(index)? {
-            // Copy on write: a pending reply may still share the old bytes.
-            Value::Str(blob) => Some(Arc::make_mut(blob)),
-            _ => None,
-        }
+        Ok(Some(Arc::make_mut(blob)))
     }
 
     /// A string's inline bytes, for changes that keep the length.

@@ -204,7 +204,7 @@ fn change(shards: &Shards, what: u8, n: u16, size: u16) {
             }
         }
         (7, Some(slot)) => {
-            if let Some(blob) = db.blob_mut(slot) {
+            if let Some(blob) = db.blob_mut(slot).unwrap() {
                 blob.push(size as u8);
             }
         }

@@ -30,7 +30,7 @@ use ochre_engine::state::mailbox;
 use ochre_engine::state::wait::{self, Reason};
 use ochre_engine::worker::Worker;
 use ochre_keyspace::shard::Peer;
-use ochre_net::input::{Got, Input, LARGE};
+use ochre_net::input::{Got, Input, LARGE, SCRATCH};
 use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
@@ -96,11 +96,13 @@ pub(crate) struct Connection {
     pub(crate) over_soft_since: Option<SteadySecond>,
     /// The time until which the balancer leaves it with the other clients of its hot key.
     pub(crate) stays_until_ns: Ticks,
+    /// Bytes of buffered input that have run since the event loop last looked.
+    pub(crate) consumed: usize,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
     /// The buffers, which eviction cannot free.
     uncounted: Uncounted,
-    /// The part of the input that eviction makes room for.
+    /// The part of the input and of a transaction's queue that eviction makes room for.
     incoming: Incoming,
 }
 
@@ -178,6 +180,7 @@ impl Connection {
             phase: Phase::Commands,
             over_soft_since: None,
             stays_until_ns: Ticks::ZERO,
+            consumed: 0,
             counted: 0,
             uncounted: Uncounted::default(),
             incoming: Incoming::default(),
@@ -228,10 +231,10 @@ impl Connection {
 
     /// Reads available input and runs its commands. The output is written later.
     pub(crate) fn on_readable(&mut self, resources: &mut ThreadResources<'_>) -> io::Result<Next> {
-        let scratch = std::mem::take(&mut resources.scratch);
-        let len = if resources.shared.is_short_of_memory() { SHORT_READ } else { scratch.len() };
-        let next = self.read_and_run(resources, &mut scratch[..len]);
-        resources.scratch = scratch;
+        let mut scratch = std::mem::take(resources.scratch);
+        let len = if resources.shared.is_short_of_memory() { SHORT_READ } else { SCRATCH };
+        let next = self.read_and_run(resources, &mut scratch.get()[..len]);
+        *resources.scratch = scratch;
         next.inspect_err(|error| {
             let addr = &self.session.info.addr;
             crate::process::log::verbose(&format!("Reading from client {addr}: {error}"));
@@ -361,7 +364,7 @@ impl Connection {
     #[inline]
     fn reserve_input(&mut self, resources: &mut ThreadResources<'_>) -> bool {
         let bytes = self.input.growth();
-        if pool::has_room_for_buffer(bytes) {
+        if pool::allocate_buffer(bytes, || self.input.prepare_large_argument()) {
             self.starvation = None;
             return true;
         }
@@ -426,6 +429,7 @@ impl Connection {
         let (consumed, wanted) = self.run_windows(resources, &mut bytes);
         resources.worker.work.large_argument = None;
         self.input.keep(bytes, consumed, wanted);
+        self.consumed += len.saturating_sub(self.input.len());
         self.expect_large_argument(resources.shared);
         self.publish_sizes();
     }
@@ -436,8 +440,9 @@ impl Connection {
         let least_len = if shared.is_short_of_memory() { SHORT_READ } else { LARGE };
         self.input.separate_large_argument(&mut self.parser, least_len);
         let is_new = !was_expected && self.input.has_large_argument();
-        if is_new && pool::has_room_for_buffer(self.input.growth()) {
-            self.input.prepare_large_argument();
+        if is_new {
+            // Without room, the next read starves.
+            pool::allocate_buffer(self.input.growth(), || self.input.prepare_large_argument());
         }
     }
 
@@ -650,8 +655,9 @@ impl Connection {
 
         let is_trusted = self.session.authenticated && self.session.import.is_none();
         let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
-        let may_evict = is_trusted && self.input.has_large_command();
-        self.incoming.set(if may_evict { input + awaited } else { 0 });
+        let command = if self.input.has_large_command() { input + awaited } else { 0 };
+        let queue = self.session.multi.as_ref().map(|it| it.bytes).filter(|bytes| *bytes > SCRATCH);
+        self.incoming.set(if is_trusted { command + queue.unwrap_or(0) } else { 0 });
 
         // The large strings in the output are shared with the keys.
         self.uncounted.set(occupied(input) + self.output.allocated() + ranges + relay);

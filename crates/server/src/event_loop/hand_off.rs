@@ -36,6 +36,7 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::own_keys::OwnKeys;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::admission::SLOW_MAX;
+use ochre_net::input::Scratch;
 use ochre_os::platform;
 use ochre_os::sync::Mutex;
 use ochre_os::thread::{self, JoinHandle, Thread};
@@ -172,7 +173,7 @@ pub(crate) struct ThreadResources<'t> {
     pub(crate) engine: &'static Engine,
     pub(crate) shared: &'static Shared,
     pub(crate) worker: &'t mut Box<Worker>,
-    pub(crate) scratch: &'t mut [u8],
+    pub(crate) scratch: &'t mut Scratch,
     pub(crate) traffic: &'t mut Traffic,
 }
 

@@ -156,7 +156,13 @@ impl EventLoop {
             // An empty buffer is small, but those of a thousand connections can fill the container.
             connection.release_buffers();
         }
-        if connection.input_bytes() <= SHORT_READ && connection.output.pending() <= LARGE_OUTPUT {
+
+        // A command may leave copies of its arguments in the shards, such as the keys that it waits for. No
+        // client's total has those, so its input goes on counting as growth until the next check.
+        let consumed = std::mem::take(&mut connection.consumed);
+        self.io.memory.checked_total -= consumed as i64;
+        let input = connection.input_bytes() + consumed;
+        if input <= SHORT_READ && connection.output.pending() <= LARGE_OUTPUT {
             return;
         }
 

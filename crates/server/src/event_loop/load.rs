@@ -323,7 +323,7 @@ impl EventLoop {
                 is_dormant: true,
                 ..Meter::default()
             };
-            self.scratch = Box::default();
+            self.scratch.release();
             self.shared.pool.time.charge();
             ochre_engine::maintenance::dormant::release(self.engine, self.worker.index);
         }

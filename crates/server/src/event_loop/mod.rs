@@ -58,7 +58,7 @@ use ochre_engine::state::clients::{ClientInfo, FLAG_UNPROVEN};
 use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
 use ochre_engine::state::wait::Wakeup;
 use ochre_engine::worker::Worker;
-use ochre_net::input::SCRATCH;
+use ochre_net::input::Scratch;
 use ochre_os::poll::{Events, Poll, Registry, Token, Waker};
 use ochre_os::sync::Mutex;
 use ochre_os::thread;
@@ -198,8 +198,7 @@ pub(crate) struct EventLoop {
     owner: Owner,
     /// This thread's CPU time at its last report to the balancer, in nanoseconds.
     cpu_ns: u64,
-    /// The read buffer. It is empty from the time when the loop is dormant until its next read.
-    scratch: Box<[u8]>,
+    scratch: Scratch,
     /// Reusable buffer for the arguments of a read-ahead command.
     args: Vec<ArgRange>,
     /// Reusable buffers for the mailbox's content.
@@ -307,7 +306,7 @@ impl EventLoop {
             parked: Box::default(),
             owner: 0,
             cpu_ns: 0,
-            scratch: vec![0; SCRATCH].into_boxed_slice(),
+            scratch: Scratch::default(),
             args: Vec::new(),
             mail: Default::default(),
             traffic: Traffic::default(),
@@ -402,20 +401,8 @@ impl EventLoop {
         }
     }
 
-    /// Allocates the read buffer again, if the loop has been dormant.
-    #[inline]
-    fn restore_scratch(&mut self) {
-        if self.scratch.is_empty() {
-            self.scratch = vec![0; SCRATCH].into_boxed_slice();
-        }
-    }
-
     /// Serves the connections that are ready.
     fn handle(&mut self) {
-        if !self.io.ready.is_empty() {
-            self.restore_scratch();
-        }
-
         let mut examined = 0;
         let mut read_at_feed = self.traffic.net_in;
         // After a takeover this thread has an empty `Io`, which ends the loop.

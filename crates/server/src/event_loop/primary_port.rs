@@ -167,7 +167,6 @@ impl EventLoop {
 
     /// Moves the bytes of a relayed connection, and closes it at the end of its replies.
     pub(super) fn turn_relay(&mut self, index: usize) {
-        self.restore_scratch();
         let Some(connection) = self.io.connections.here(index) else { return };
         let Connection { phase: Phase::Relayed(relay), socket, session, .. } = connection else {
             return;
@@ -175,7 +174,7 @@ impl EventLoop {
 
         let now_ms = self.worker.now.steady_ms;
         let waited_until = relay.waits_until();
-        let turn = match relay.turn(socket, &mut self.scratch, now_ms) {
+        let turn = match relay.turn(socket, self.scratch.get(), now_ms) {
             Ok(turn) => turn,
             Err(failure) => {
                 if matches!(&failure, Failure::Refused(line) if is_about_login(line)) {
@@ -313,9 +312,8 @@ impl EventLoop {
         }
 
         connection.socket.close_notify();
-        self.restore_scratch();
         let socket = Arc::clone(connection.socket.raw());
-        self.shared.lingering.add(socket, &mut self.scratch, self.worker.now.steady_ms);
+        self.shared.lingering.add(socket, self.scratch.get(), self.worker.now.steady_ms);
         self.limit_lingering();
     }
 
@@ -328,9 +326,8 @@ impl EventLoop {
     /// Closes the lingering sockets that are done. Returns whether the others have just had input.
     pub(super) fn poll_lingering(&mut self) -> bool {
         self.limit_lingering();
-        self.restore_scratch();
         let now_ms = self.worker.now.steady_ms;
-        let active_ms = self.shared.lingering.poll(&mut self.scratch, now_ms);
+        let active_ms = self.shared.lingering.poll(self.scratch.get(), now_ms);
         active_ms.is_some_and(|active_ms| now_ms - active_ms < QUIET_MS)
     }
 

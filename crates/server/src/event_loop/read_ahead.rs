@@ -30,7 +30,7 @@ impl EventLoop {
         for ready in next.filter(|ready| ready.read && !ready.closed && ready.token < FIRST_TOKEN) {
             let Some(connection) = io.connections.here(ready.token) else { continue };
             let its_db = connection.session.db;
-            let Some(bytes) = connection.read_ahead(&mut self.scratch) else { continue };
+            let Some(bytes) = connection.read_ahead(self.scratch.get()) else { continue };
             // One prefetch covers one database: that of the first client.
             if *db.get_or_insert(its_db) == its_db {
                 hashes.extend(first_key(self.engine, bytes, &mut args));

@@ -412,6 +412,93 @@ fn many_small_buffers_draw_on_the_pool_together() {
     assert_peak_below(&server, CONTAINER);
 }
 
+/// The argument fits into the container once, but not twice.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_command_is_refused_if_the_copies_of_its_argument_do_not_fit() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let large = "v".repeat(40 << 20);
+    let without_log = "SADD k @,HSET k f @,RPUSH k @,ZADD k 1 @,XADD k * f @,SET @ v,APPEND text @,\
+        SETRANGE k 0 @,BLPOP @ 1,WATCH @,SUBSCRIBE @,CLIENT SETNAME @";
+
+    for (appendonly, lines) in [("no", without_log), ("yes", "SET k @")] {
+        let server = container(CONTAINER, &["--appendonly", appendonly]);
+        let client = &mut server.client();
+        client.ok("SET text v");
+
+        for line in lines.split(',') {
+            let words = line.split(' ').map(|word| if word == "@" { &large } else { word });
+            let reply = client.cmd(&Vec::from_iter(words));
+            assert!(
+                reply.error().is_some_and(|it| it.starts_with(b"ERR not enough memory")),
+                "{line}"
+            );
+        }
+        assert_eq!(client.integer("DBSIZE"), 1);
+        assert_peak_below(&server, CONTAINER);
+    }
+}
+
+/// Each write copies the string, because the reply before it shares that.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_transaction_that_reads_and_changes_a_large_string_loses_its_reply_but_no_write() {
+    let Some((server, mut client)) = full_cache() else { return };
+    client.send_raw(&encoded_set("text", 2 * MB));
+    client.reply();
+
+    let mut writer = server.client();
+    let turns = "GET text\r\nAPPEND text x\r\n".repeat(100);
+    writer.send_raw(format!("MULTI\r\n{turns}EXEC\r\n").as_bytes());
+    wait_until("it has run", || client.integer("STRLEN text") > 2 * MB as i64);
+
+    assert_eq!(client.integer("STRLEN text"), 2 * MB as i64 + 100);
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_full_cache_evicts_for_the_queue_of_a_transaction() {
+    let Some((server, mut client)) = full_cache() else { return };
+
+    client.ok("MULTI");
+    for n in 0..36 {
+        client.send_raw(&encoded_set(&n.to_string(), MB));
+        assert_eq!(client.reply().error(), None, "after {n} values");
+    }
+
+    let replies = client.line("EXEC");
+    assert!(replies.items().unwrap().iter().all(|it| it.error().is_none()));
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn arguments_that_outlast_their_commands_stay_within_the_container() {
+    for (name, rest) in [("BLPOP", "$1\r\n0\r\n"), ("WATCH", ""), ("SUBSCRIBE", "")] {
+        let Some((server, mut client)) = full_cache_with(&["--io-threads", "1"]) else { return };
+        let header =
+            format!("*{}\r\n${}\r\n{name}\r\n$700000\r\n", 2 + rest.len().min(1), name.len());
+        let mut others = Vec::from_iter((0..70).map(|_| server.client()));
+        for (n, other) in others.iter_mut().enumerate() {
+            other.send_raw(format!("{header}{n:03}").as_bytes());
+        }
+        wait_until("they have their buffers", || client.integer("DBSIZE") < 350);
+
+        let key = "k".repeat(700_000 - 3);
+        std::thread::scope(|scope| {
+            for other in &mut others {
+                // The server may close this client first.
+                scope.spawn(|| other.try_send_raw(format!("{key}\r\n{rest}").as_bytes()));
+            }
+        });
+        wait_until("all have run", || !client.shown("CLIENT LIST").contains("cmd=NULL"));
+        assert_peak_below(&server, CONTAINER);
+    }
+}
+
 /// Each value is too small to count as large, but together they exceed the room above `maxmemory`.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
