@@ -220,6 +220,16 @@ fn remove_races(tests: &Path) -> Result<()> {
     let wait = "fileevent [$watching_client channel] readable {set ::replied 1}; vwait ::replied";
     replace("list.tcl", "# Blocked BLPOPLPUSH .*", wait)?;
 
+    // These tests count clients or subscribers. But another loop may still have those of the test before,
+    // which has closed them without waiting.
+    let wait = |condition| {
+        format!("& ; wait_for_condition 100 50 {{{condition}}} else {{fail left-over}}")
+    };
+    let no_patterns = wait("[r pubsub numpat] == 0");
+    replace("pubsub.tcl", r#"test "Mix SUBSCRIBE and PSUBSCRIBE" \{"#, &no_patterns)?;
+    let alone = wait("[s connected_clients] == 1");
+    replace("introspection.tcl", r"test \{CLIENT KILL SKIPME YES.NO will kill all.* \{", &alone)?;
+
     // These tests measure the stream that a primary holds during a slow transfer. By default, an Ochre
     // replica would take it meanwhile.
     let start = "start_server {overrides {repl-rdb-channel no}}";
