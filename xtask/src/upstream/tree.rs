@@ -80,7 +80,8 @@ impl<'p> Tree<'p> {
     fn quiet_benchmark(&self, server: &Path) -> Result<PathBuf> {
         let script = self.dir.join("ochre-benchmark");
         let benchmark = server.with_file_name("ochre-benchmark");
-        let filter = r#"exec "$0" "$@" 2> >(grep -v "development build" >&2)"#;
+        // grep holds the standard output open, because otherwise Tcl would not wait for its last lines.
+        let filter = r#"exec "$0" "$@" 2> >(grep -v "development build" 3>&1 >&2)"#;
         write_wrapper(&script, &format!("bash -c '{filter}' {benchmark:?} \"$@\""))?;
         Ok(script)
     }
@@ -192,7 +193,7 @@ impl Drop for Tree<'_> {
     }
 }
 
-/// Removes races, and assumptions about directives, from the copied tests.
+/// Removes races, and assumptions about directives and options, from the copied tests.
 fn remove_races(tests: &Path) -> Result<()> {
     // `util.tcl` defines `pause_process`, which must not call itself.
     let replace = |files: &str, pattern: &str, replacement: &str| {
@@ -229,6 +230,18 @@ fn remove_races(tests: &Path) -> Result<()> {
     replace("pubsub.tcl", r#"test "Mix SUBSCRIBE and PSUBSCRIBE" \{"#, &no_patterns)?;
     let alone = wait("[s connected_clients] == 1");
     replace("introspection.tcl", r"test \{CLIENT KILL SKIPME YES.NO will kill all.* \{", &alone)?;
+
+    // Redis' tests do not wait for the replies to an UNSUBSCRIBE without arguments.
+    let publish = r"assert_equal 0 (\[r publish chan1(\.hi)? hello])";
+    replace(
+        "pubsub.tcl",
+        publish,
+        r"wait_for_condition 100 50 {\1 == 0} else {fail subscribed}; &",
+    )?;
+
+    // ZRANGE has the option XX of Valkey 9.2.
+    replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*])"$"#, r#"\1 [XX]""#)?;
+    replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*) ""$"#, r#"\1 "[XX]""#)?;
 
     // These tests measure the stream that a primary holds during a slow transfer. By default, an Ochre
     // replica would take it meanwhile.
