@@ -145,8 +145,9 @@ fn switch_on(nodes: &mut [Node], replicas: usize) -> Result<()> {
         return Ok(());
     }
 
-    // The primary refuses its clients in this state, and no write depends on the group yet.
-    if state.text("sync_state") == "bootstrapping" && is_new {
+    // The primary refuses its clients until it has a group, and no write depends on one yet.
+    // Without data, it shows "empty" while its replicas connect again.
+    if matches!(state.text("sync_state"), "bootstrapping" | "empty") && is_new {
         primary.set("min-sync-replicas", "0")?;
     }
     bail!(
