@@ -81,9 +81,15 @@ mod tests {
     /// The page's texts are the literals of `t('...')`. The server's are those of `phrase!("...")`.
     #[test]
     fn every_text_has_a_translation_and_none_is_unused() {
-        const SERVER: [&str; 5] = [
+        const SERVER: [&str; 11] = [
+            include_str!("../../observe/src/findings/clients.rs"),
+            include_str!("../../observe/src/findings/cluster.rs"),
+            include_str!("../../observe/src/findings/data.rs"),
             include_str!("../../observe/src/findings/group.rs"),
-            include_str!("../../observe/src/findings/mod.rs"),
+            include_str!("../../observe/src/findings/load.rs"),
+            include_str!("../../observe/src/findings/memory.rs"),
+            include_str!("../../observe/src/findings/replication.rs"),
+            include_str!("../../observe/src/findings/symptoms.rs"),
             include_str!("../../observe/src/deletions.rs"),
             include_str!("../../engine/src/maintenance/recording.rs"),
             include_str!("../../server/src/persist/aof/undo.rs"),

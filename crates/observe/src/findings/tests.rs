@@ -1,7 +1,8 @@
 //! Each rule must fire for its fault, and stay silent just short of it.
 
 use super::*;
-use crate::deletions::{Job, RecoveryFiles};
+use crate::deletions::{Job, RecoveryFiles, Verb};
+use crate::recorder::Counter;
 use crate::{fields, parts};
 
 const NOW: i64 = 7200;

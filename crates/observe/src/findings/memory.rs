@@ -1,0 +1,116 @@
+//! Memory that is full, or that something other than data takes.
+
+use super::Severity::{Action, Look};
+use super::{Advice, DAY_S, Evidence, HOUR_S};
+use crate::phrase;
+use crate::recorder::{Counter, Sample};
+use crate::report::Field;
+use crate::words::{count, duration, size};
+
+/// Reports memory that is full, or will be within a day. A cache that evicts is meant to be full.
+pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
+    let used = evidence.report.number(Field::USED_MEMORY);
+    let maxmemory = evidence.report.number(Field::MAXMEMORY);
+    if maxmemory > 0.0 && evidence.report.text(Field::MAXMEMORY_POLICY) != "noeviction" {
+        return None;
+    }
+
+    let limit = evidence.memory_limit();
+    if limit > 0.0 && used >= 0.95 * limit {
+        let detail =
+            phrase!("{0} of {1} are in use, and no key is evicted.", size(used), size(limit));
+        return Some(Advice::new(Action, phrase!("Memory is almost full"), detail, "keys".into()));
+    }
+
+    // The slowest of the last three quarters of an hour, so that one import predicts nothing.
+    let memory_at = |ago_s: i64| {
+        let first = evidence.last(ago_s).next()?;
+        // The history of a young server does not reach back that far.
+        let is_old_enough = first.end_s < evidence.steady_s - ago_s + 60;
+        is_old_enough.then_some(first.memory as f64)
+    };
+
+    let levels = [memory_at(2700)?, memory_at(1800)?, memory_at(900)?, used];
+    let per_s = levels.windows(2).map(|pair| (pair[1] - pair[0]) / 900.0).fold(f64::MAX, f64::min);
+    let left_s = (limit - used) / per_s;
+    let is_full_within_a_day = per_s > 0.0 && (0.0..DAY_S).contains(&left_s);
+    if !is_full_within_a_day {
+        return None;
+    }
+
+    let title = phrase!("Memory reaches its limit in about {0}", duration(left_s));
+    let detail =
+        phrase!("It grows by {0} per hour, towards {1}.", size(per_s * 3600.0), size(limit));
+    Some(Advice::new(Look, title, detail, "keys".into()))
+}
+
+/// Reports a container whose limit nothing keeps the data from reaching.
+pub(super) fn no_maxmemory(evidence: &Evidence<'_>) -> Option<Advice> {
+    let limit = evidence.report.number(Field::CONTAINER_MEMORY_LIMIT);
+    if limit == 0.0 || evidence.report.number(Field::MAXMEMORY) > 0.0 {
+        return None;
+    }
+
+    let title = phrase!("The container has a memory limit, but maxmemory is not set");
+    let detail = phrase!(
+        "The kernel kills the server at {0}. Set maxmemory below that, in bytes or as a percentage.",
+        size(limit)
+    );
+    Some(Advice::new(Look, title, detail, "overview".into()))
+}
+
+/// Reports memory that eviction cannot free, once it takes the fifth that a container has on top of
+/// `maxmemory`. No single client or table has to be near a limit of its own.
+pub(super) fn overhead(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let limit = evidence.memory_limit();
+    let bytes = report.number(Field::MEM_NOT_COUNTED_FOR_EVICT);
+    if limit == 0.0 || bytes < (limit / 5.0).max(8e6) {
+        return None;
+    }
+
+    let replies = report.number(Field::PENDING_OUTPUT_BYTES);
+    let tracking = report.number(Field::TRACKING_TABLE_BYTES);
+    let detail = if replies.max(tracking) < bytes / 4.0 {
+        phrase!("Look for a slow snapshot, a replica that lags, or many connections.")
+    } else if replies >= tracking {
+        phrase!(
+            "Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them."
+        )
+    } else {
+        phrase!("The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.")
+    };
+
+    let title = phrase!("{0} are in use that eviction cannot free", size(bytes));
+    Some(Advice::new(if bytes >= limit { Action } else { Look }, title, detail, "nodes".into()))
+}
+
+/// Reports resident memory that is twice the used memory, and at least 200 MB more.
+pub(super) fn fragmentation(evidence: &Evidence<'_>) -> Option<Advice> {
+    let used = evidence.report.number(Field::USED_MEMORY);
+    let resident = evidence.report.number(Field::USED_MEMORY_RSS);
+    if resident - used < used.max(200e6) {
+        return None;
+    }
+    let title = phrase!("The process holds far more memory than it uses");
+    let detail = phrase!(
+        "It holds {0} and uses {1}. With activedefrag yes, the rest goes back by itself.",
+        size(resident),
+        size(used)
+    );
+    Some(Advice::new(Look, title, detail, "overview".into()))
+}
+
+pub(super) fn evictions(evidence: &Evidence<'_>) -> Option<Advice> {
+    let first = evidence.recorder.first(Counter::Evicted)?;
+    if evidence.steady_s - first.end_s >= HOUR_S {
+        return None;
+    }
+    let keys = count(Sample::sum(evidence.last(HOUR_S + 60)).count(Counter::Evicted) as u64);
+    let detail = phrase!(
+        "Memory reached maxmemory {0} ago. {1} keys were evicted since.",
+        evidence.ago(first),
+        keys
+    );
+    Some(Advice::new(Look, phrase!("Evictions have begun"), detail, "keys".into()))
+}
