@@ -5,6 +5,7 @@
 //! `docs/internals/large-values.md` counts the copies. Scripts and replies ask for themselves.
 
 use ochre_base::token;
+use ochre_command::keys::each_key;
 use ochre_command::outcome::{OVER_BUDGET, Result};
 use ochre_command::spec::{Flags, Group};
 
@@ -46,7 +47,10 @@ fn bytes(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> usize {
 /// The bytes of a large value that its key takes over, as in SET. APPEND and SETRANGE ask for themselves.
 fn kept(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> usize {
     let large = cx.worker.work.large_argument.as_ref();
-    // The first argument is a key, and names are always copied.
-    let value = large.filter(|it| row.spec.group == Group::String && it.index > 1);
-    value.and_then(|it| args.get(it.index)).map_or(0, |value| value.len())
+    let Some(large) = large.filter(|_| row.spec.group == Group::String) else { return 0 };
+
+    // The name of a key is always copied.
+    let mut is_key = false;
+    each_key(&row.spec, args, |at, _| is_key |= at == large.index);
+    args.get(large.index).filter(|_| !is_key).map_or(0, |value| value.len())
 }

@@ -421,7 +421,7 @@ fn a_command_is_refused_if_the_copies_of_its_argument_do_not_fit() {
     }
     let large = "v".repeat(40 << 20);
     let without_log = "SADD k @,HSET k f @,RPUSH k @,ZADD k 1 @,XADD k * f @,SET @ v,APPEND text @,\
-        SETRANGE k 0 @,BLPOP @ 1,WATCH @,SUBSCRIBE @,CLIENT SETNAME @";
+        MSET k v @ v,SETRANGE k 0 @,BLPOP @ 1,WATCH @,SUBSCRIBE @,CLIENT SETNAME @";
 
     for (appendonly, lines) in [("no", without_log), ("yes", "SET k @")] {
         let server = container(CONTAINER, &["--appendonly", appendonly]);
