@@ -28,7 +28,8 @@
 //! Costs: the cut is O(shards x databases). The first change to an entry copies at most one small
 //! value; a change to an open collection copies one element. Extra memory holds captured data until
 //! the sink takes it, and the pre-images of open collections. The snapshot thread holds a lock only
-//! to copy memory; [`LockTimes`] measures for how long.
+//! to copy memory; [`LockTimes`] measures for how long. Each of its steps is a [`Working`] span, because
+//! the copies of one large element would otherwise count against `maxmemory` until they are written.
 
 mod open;
 
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ochre_base::clock::Ticks;
+use ochre_base::memory::Working;
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::Part;
 use ochre_types::value::Value;
@@ -165,9 +167,19 @@ struct Turn<'a> {
     /// Callback that runs between lock acquisitions, with no lock held.
     between: &'a mut dyn FnMut(),
     holds: LockTimes,
+    /// The span of the present step, which owns its copies until `between` has written them.
+    step: Option<Working>,
 }
 
 impl Turn<'_> {
+    /// Lets the sink write what the step has copied, and begins the next step.
+    fn end_step(&mut self) {
+        (self.between)();
+        // The old span must end first, because spans nest.
+        self.step = None;
+        self.step = Some(Working::begin());
+    }
+
     fn visit<R>(&mut self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         let clock_ns = self.clock_ns;
         let (held_ns, result) = self.shards.visit_walking(id, |shard| {
@@ -193,7 +205,9 @@ impl Walker {
         mut between: impl FnMut(),
     ) -> LockTimes {
         let holds = LockTimes::default();
-        let mut turn = Turn { shards, clock_ns, between: &mut between, holds };
+        let step = Some(Working::begin());
+        let mut turn = Turn { shards, clock_ns, between: &mut between, holds, step };
+
         // One database after another, so that a file has few sections.
         for &db in &*self.dbs {
             for id in 0..shards.count() as ShardId {
@@ -205,7 +219,7 @@ impl Walker {
             for id in 0..shards.count() as ShardId {
                 self.close_keys(id, &mut turn);
             }
-            (turn.between)();
+            turn.end_step();
         }
         turn.holds
     }
@@ -222,7 +236,7 @@ impl Walker {
                 self.walk_orphan(orphan, turn);
             }
             self.close_keys(id, turn);
-            (turn.between)();
+            turn.end_step();
             if next.is_none() {
                 return;
             }
@@ -236,7 +250,7 @@ impl Walker {
             for (ticket, value) in orphan.take_open_values() {
                 self.close_value(ticket, value, turn);
             }
-            (turn.between)();
+            turn.end_step();
             if next.is_none() {
                 return;
             }
@@ -273,7 +287,7 @@ impl Walker {
             for part in step.parts {
                 capture.part(part);
             }
-            (turn.between)();
+            turn.end_step();
             if step.is_last {
                 return capture.end();
             }
@@ -308,10 +322,10 @@ impl Walker {
                 }
                 if step.is_last {
                     capture.end();
-                    (turn.between)();
+                    turn.end_step();
                     return ticket.close();
                 }
-                (turn.between)();
+                turn.end_step();
                 continue;
             }
 

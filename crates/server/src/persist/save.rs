@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::clock::{Now, SteadySecond, Ticks};
-use ochre_base::memory::Uncounted;
+use ochre_base::memory::{Uncounted, Working};
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
@@ -443,6 +443,7 @@ impl Cut {
             return Err(io::Error::other(why));
         }
 
+        let _last_step = Working::begin();
         after_keys(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));

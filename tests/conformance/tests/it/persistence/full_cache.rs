@@ -216,6 +216,30 @@ fn mass_expiry_and_deletion_during_a_snapshot_cause_no_eviction() {
     }
 }
 
+/// A snapshot copies a whole element, and then encodes it. Both are larger than the free memory here.
+#[test]
+fn the_snapshot_of_a_large_element_refuses_no_write() {
+    let mut rng = Rng::new(1);
+    let element = Vec::from_iter((0..1 << 20).flat_map(|_| rng.next_u64().to_le_bytes()));
+
+    for words in ["SADD large", "HSET large field", "ZADD large 1", "RPUSH large"] {
+        let server = Server::ochre(&[]);
+        let client = &mut server.client();
+        let mut command = Vec::from_iter(words.split(' ').map(str::as_bytes));
+        command.push(&element);
+        assert_eq!(client.cmd(&command).error(), None);
+
+        let [used, uncounted] = ["used_memory", "mem_not_counted_for_evict"]
+            .map(|name| client.info("memory", name).parse::<usize>().unwrap());
+        client.ok(&format!("CONFIG SET maxmemory {}", used - uncounted + element.len() / 2));
+
+        assert_eq!(client.line("BGSAVE").error(), None);
+        while client.info("persistence", "rdb_bgsave_in_progress") == "1" {
+            assert_eq!(client.shown("SET small 1"), "OK", "{words}");
+        }
+    }
+}
+
 #[test]
 fn a_cancelled_save_or_rewrite_has_not_failed() {
     for (task, end) in [("BGSAVE", "BGSAVE CANCEL"), ("BGREWRITEAOF", "CONFIG SET appendonly no")] {
