@@ -10,7 +10,7 @@
 //! | hot, from 64 points | raw | raw while it fits, or in about a sixteenth of a cache that evicts |
 //!
 //! So the first write compresses its value at once, and the second leaves it raw. A raw key is on the
-//! lists of its database ([`super::warm`]), and **cooling** compresses it when it has less than a quarter of those points.
+//! lists of its database (module `warm`), and **cooling** compresses it when it has less than a quarter of those points.
 //! Above `maxmemory`, cooling runs before eviction and before a refusal.
 //!
 //! Long strings and the values of large hashes are never compressed by their writer, but always listed.
