@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use ochre_testkit::oracle::{Norm, Resp};
-use ochre_testkit::{Client, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use super::launch::value_of;
 use crate::support::{debug_server, reply_text, write_script};
@@ -252,15 +252,12 @@ fn values_are_parsed_as_in_redis() {
     pair.finish();
 }
 
-/// Writes a file into a new server's directory and starts Ochre on it.
-fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
-    let dir = std::env::temp_dir().join(format!("ochre-conf-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
-    let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
-    let file = dir.join(format!("{stamp}.conf"));
+/// Writes a file into `dir` and starts Ochre on it.
+fn with_file(dir: &TempDir, text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
+    let file = dir.join("ochre.conf");
     std::fs::write(&file, text).unwrap();
     // The file is the first argument, before the options that every test server gets.
-    let launcher = dir.join(format!("{stamp}.sh"));
+    let launcher = dir.join("launch.sh");
     let binary = Program::Ochre.find().expect("ochre-server is built");
     write_script(&launcher, &format!("exec {} {} \"$@\"", binary.display(), file.display()));
     (Server::start(&Program::At(launcher), options), file)
@@ -268,14 +265,15 @@ fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
 
 #[test]
 fn a_file_with_quotes_comments_and_include_is_read() {
-    let included = std::env::temp_dir().join(format!("ochre-inc-{}.conf", std::process::id()));
+    let dir = TempDir::new("conf");
+    let included = dir.join("included.conf");
     std::fs::write(&included, "timeout 77\nmaxmemory-samples 3\n").unwrap();
     let text = format!(
         "# a comment\n\n  maxmemory   10mb \nrequirepass \"two words\\x41\"\nmaxmemory-samples 9\n\
          include {}\nhash-max-ziplist-entries 33\n",
         included.display()
     );
-    let (server, _) = with_file(&text, &["--maxclients", "123"]);
+    let (server, _) = with_file(&dir, &text, &["--maxclients", "123"]);
     let mut client = server.client();
     assert_eq!(client.shown("PING"), "(err) NOAUTH Authentication required.");
     assert_eq!(client.cmd(&["AUTH", "two wordsA"]), Value::Status(b"OK".to_vec()));
@@ -289,12 +287,12 @@ fn a_file_with_quotes_comments_and_include_is_read() {
         let reply = client.cmd(&["CONFIG", "GET", name]);
         assert_eq!(reply.items().unwrap()[1].bytes(), Some(value.as_bytes()), "{name}");
     }
-    let _ = std::fs::remove_file(included);
 }
 
 #[test]
 fn rewrite_keeps_comments_and_writes_changes() {
-    let (server, file) = with_file("# keep me\ntimeout 5\n\n# and me\nmaxmemory 1mb\n", &[]);
+    let dir = TempDir::new("conf");
+    let (server, file) = with_file(&dir, "# keep me\ntimeout 5\n\n# and me\nmaxmemory 1mb\n", &[]);
     let mut client = server.client();
     client.line("CONFIG SET timeout 9 maxmemory-policy allkeys-lfu");
     assert_eq!(client.shown("CONFIG REWRITE"), "OK");
@@ -307,7 +305,7 @@ fn rewrite_keeps_comments_and_writes_changes() {
     let again = std::fs::read_to_string(&file).unwrap();
     let again: String =
         again.lines().filter(|l| !l.starts_with("dir ")).map(|l| format!("{l}\n")).collect();
-    let (server, _) = with_file(&again, &[]);
+    let (server, _) = with_file(&dir, &again, &[]);
     let reply = server.client().line("CONFIG GET timeout");
     assert_eq!(reply.items().unwrap()[1].bytes(), Some(&b"9"[..]));
 }

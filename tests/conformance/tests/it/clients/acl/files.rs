@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use ochre_testkit::line::words;
 use ochre_testkit::transcript::recorded;
-use ochre_testkit::{Program, Server};
+use ochre_testkit::{Program, Server, TempDir};
 
 use crate::peers::personality::{FAMILIES, Side};
 use crate::support::write_script;
@@ -78,11 +78,13 @@ fn the_acl_file_is_loaded_and_saved_as_in_redis_and_valkey() {
     }
 }
 
-/// Starts a server with `text` as its configuration file. Returns the server and the file's path.
-fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, PathBuf) {
-    let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
-    let dir = std::env::temp_dir().join(format!("ochre-users-{}-{stamp}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
+/// Starts a server with `text` as its configuration file in `dir`. Returns the server and the file's path.
+fn with_file(
+    dir: &TempDir,
+    program: &Program,
+    compat: Option<&str>,
+    text: &str,
+) -> (Server, PathBuf) {
     let file = dir.join("redis.conf");
     std::fs::write(&file, text).unwrap();
     let launcher = dir.join("launch.sh");
@@ -99,7 +101,8 @@ fn users_of_the_configuration_file_are_loaded_and_rewritten() {
                         user b on >pw (~a +get)\n";
     for (compat, program) in FAMILIES {
         let observe = |program, compat| {
-            let (server, file) = with_file(&program, compat, TEXT);
+            let dir = TempDir::new("users");
+            let (server, file) = with_file(&dir, &program, compat, TEXT);
             let mut client = server.client();
             let mut seen = vec![client.shown("FLUSHDB"), client.shown("ACL LIST")];
             client.line("ACL SETUSER two on >p +get");
@@ -110,9 +113,8 @@ fn users_of_the_configuration_file_are_loaded_and_rewritten() {
             let text = std::fs::read_to_string(&file).unwrap();
             seen.extend(text.lines().filter(|line| line.starts_with("user ")).map(str::to_owned));
             assert!(text.starts_with("# first\nuser default"), "{text}");
-            let (again, _) = with_file(&program, compat, &text.replace("daemonize yes", ""));
+            let (again, _) = with_file(&dir, &program, compat, &text.replace("daemonize yes", ""));
             seen.push(again.client().shown("ACL LIST"));
-            std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
             seen
         };
         let theirs = recorded(TEXT, || observe(program, None));
@@ -123,7 +125,8 @@ fn users_of_the_configuration_file_are_loaded_and_rewritten() {
 /// CONFIG REWRITE adds no users that were not configured, and keeps a single password line.
 #[test]
 fn a_configuration_without_users_gets_none() {
-    let (server, file) = with_file(&Program::Ochre, None, "requirepass one\n");
+    let dir = TempDir::new("users");
+    let (server, file) = with_file(&dir, &Program::Ochre, None, "requirepass one\n");
     let mut client = server.client();
     client.line("AUTH one");
     client.line("CONFIG SET requirepass two");
@@ -134,20 +137,18 @@ fn a_configuration_without_users_gets_none() {
     assert_eq!(client.shown("CONFIG REWRITE"), "OK");
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.contains("\nuser default on") && text.contains("\nuser more on nopass"), "{text}");
-    std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
 }
 
 #[test]
 fn users_with_quotes_survive_config_rewrite() {
-    let (server, file) = with_file(&Program::Ochre, None, "");
+    let dir = TempDir::new("users");
+    let (server, file) = with_file(&dir, &Program::Ochre, None, "");
     let mut client = server.client();
     for (name, rule) in [("o'hara", "&it's"), ("", "on"), ("\"a", "(~b\"\\* +get)")] {
         assert_eq!(client.cmd(&["ACL", "SETUSER", name, rule]).error(), None);
     }
     assert_eq!(client.shown("CONFIG REWRITE"), "OK");
-    let (again, copy) = with_file(&Program::Ochre, None, &std::fs::read_to_string(&file).unwrap());
+    let (again, _) =
+        with_file(&dir, &Program::Ochre, None, &std::fs::read_to_string(&file).unwrap());
     assert_eq!(again.client().shown("ACL LIST"), client.shown("ACL LIST"));
-    for file in [file, copy] {
-        std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
-    }
 }
