@@ -357,17 +357,19 @@ fn a_full_cache_whose_keys_are_all_used_at_once_stays_within_its_limit() {
     }
 }
 
-/// A server under `noeviction`, with a dictionary and 3 MB of room. Returns its limit too.
-fn nearly_full() -> (Server, Client, usize) {
+const ROOM: usize = 3 << 20;
+
+/// A server under `noeviction`, with a dictionary and [`ROOM`] bytes left.
+fn nearly_full() -> (Server, Client) {
     let (server, mut client) = compressed(&[]);
-    let limit = figure(&mut client, "used_memory") + (3 << 20);
+    let limit = figure(&mut client, "used_memory") + ROOM;
     client.line(&format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 0"));
-    (server, client, limit)
+    (server, client)
 }
 
 #[test]
 fn small_commands_that_store_large_values_are_refused_at_the_limit() {
-    let (_server, mut client, _) = nearly_full();
+    let (_server, mut client) = nearly_full();
     let mut rng = ochre_base::rng::Rng::new(1);
     client.cmd(&[
         "SET",
@@ -381,11 +383,16 @@ fn small_commands_that_store_large_values_are_refused_at_the_limit() {
     assert!((15..60).contains(&accepted), "{accepted}");
 }
 
+/// This counts the values' bytes, because `used_memory` also has the megabytes of a running training.
 #[test]
 fn commands_that_are_never_refused_do_not_decompress_a_full_server() {
-    let (_server, mut client, limit) = nearly_full();
+    const SESSION_BYTES: usize = 2000;
+
+    let (_server, mut client) = nearly_full();
+    let bytes_max = figure(&mut client, "compressed_bytes") + ROOM + (200 << 10);
     let count =
         (0..).find(|n| client.cmd(&write_command("session", *n)).error().is_some()).unwrap();
+    assert!(count * SESSION_BYTES > 2 * bytes_max, "{count} sessions would fit raw");
 
     for state in ["yes", "no"] {
         client.line(&format!("CONFIG SET value-compression {state}"));
@@ -394,9 +401,10 @@ fn commands_that_are_never_refused_do_not_decompress_a_full_server() {
                 (0..count).map(|n| line::words(&command.replace('@', &n.to_string()))),
             ));
         }
-        let counted =
-            figure(&mut client, "used_memory") - figure(&mut client, "mem_not_counted_for_evict");
-        assert!(counted < limit + (200 << 10), "{state}: {counted} of {limit}");
+
+        let raw = client.integer("DBSIZE") as usize - figure(&mut client, "compressed_values");
+        let bytes = figure(&mut client, "compressed_bytes") + raw * SESSION_BYTES;
+        assert!(bytes < bytes_max, "{state}: {bytes} of {bytes_max}, with {raw} raw values");
     }
 }
 
