@@ -50,7 +50,7 @@ impl<'p> Tree<'p> {
         fs::create_dir_all(dir.join("src"))?;
         let mut tree = Self { part, dir, port, _reservation, disabled: 0 };
         succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.dir))?;
-        remove_races(&tree.dir.join("tests"))?;
+        remove_races(&tree.dir.join("tests"), part.mode)?;
 
         // A build may replace the binary while the suite runs.
         let ochre = tree.dir.join("ochre-server");
@@ -194,7 +194,7 @@ impl Drop for Tree<'_> {
 }
 
 /// Removes races, and assumptions about directives and options, from the copied tests.
-fn remove_races(tests: &Path) -> Result<()> {
+fn remove_races(tests: &Path, mode: Mode) -> Result<()> {
     // `util.tcl` defines `pause_process`, which must not call itself.
     let replace = |files: &str, pattern: &str, replacement: &str| {
         let edit = format!("s/{pattern}/{replacement}/");
@@ -239,9 +239,11 @@ fn remove_races(tests: &Path) -> Result<()> {
         r"wait_for_condition 100 50 {\1 == 0} else {fail subscribed}; &",
     )?;
 
-    // ZRANGE has the option XX of Valkey 9.2.
-    replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*])"$"#, r#"\1 [XX]""#)?;
-    replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*) ""$"#, r#"\1 "[XX]""#)?;
+    // Our client's hint for ZRANGE has the option XX of Valkey 9.2. The other parts run Valkey's client.
+    if mode == Mode::Tools {
+        replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*])"$"#, r#"\1 [XX]""#)?;
+        replace("test_cli_hint_suite.txt", r#"^("ZRANGE .*) ""$"#, r#"\1 "[XX]""#)?;
+    }
 
     // These tests measure the stream that a primary holds during a slow transfer. By default, an Ochre
     // replica would take it meanwhile.
