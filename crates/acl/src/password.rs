@@ -23,7 +23,7 @@ impl Digest {
         }
         let digit = |byte: u8| HEX.iter().position(|hex| *hex == byte).map(|at| at as u8);
         let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
             *byte = digit(pair[0])? << 4 | digit(pair[1])?;
         }
         Some(Self(bytes))

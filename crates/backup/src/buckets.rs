@@ -46,6 +46,7 @@ const TEXT_MAX: usize = 400;
 /// Creates the client for the bucket at `url`. No request is made yet.
 pub(crate) fn open<'a>(url: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, UrlError> {
     // Installation fails harmlessly if a crypto provider is already installed.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but builds fast")]
     drop(rustls::crypto::ring::default_provider().install_default());
     let (store, path) = client(url).map_err(UrlError::Client)?;
     let runtime = tokio::runtime::Builder::new_current_thread()

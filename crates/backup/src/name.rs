@@ -38,7 +38,7 @@ pub fn time_of(name: &str) -> Option<i64> {
         return None;
     }
     let date = DateTime::strptime(STAMP, stamp).ok()?;
-    let at_s = date.to_zoned(TimeZone::UTC).ok()?.timestamp().as_second();
+    let at_s = date.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp().as_second();
     // Accept only canonical names, without signs or leap seconds.
     (of(run, at_s) == name).then_some(at_s)
 }

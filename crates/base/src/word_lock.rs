@@ -68,23 +68,25 @@ pub fn lock_walking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 // all writes of earlier holders.
 unsafe impl RawMutex for WordLock {
     const INIT: Self = Self(AtomicU32::new(FREE));
-    type GuardMarker = GuardNoSend;
+    type Guard = GuardNoSend;
 
     #[inline]
-    fn lock(&self) {
-        if !self.try_lock() {
+    fn lock(&self) -> GuardNoSend {
+        if self.try_lock().is_none() {
             self.wait();
         }
+        GuardNoSend::new()
     }
 
     #[inline]
-    fn try_lock(&self) -> bool {
+    fn try_lock(&self) -> Option<GuardNoSend> {
         ochre_os::thread::preemption_point();
-        self.0.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed).is_ok()
+        let taken = self.0.compare_exchange(FREE, HELD, Ordering::Acquire, Ordering::Relaxed);
+        taken.is_ok().then(GuardNoSend::new)
     }
 
     #[inline]
-    unsafe fn unlock(&self) {
+    unsafe fn unlock(&self, _: GuardNoSend) {
         if self.0.load(Ordering::Relaxed) & AWAITED == 0 {
             self.0.store(FREE, Ordering::Release);
         } else {
@@ -104,7 +106,7 @@ impl WordLock {
         let spinning = lock_waits::Spinning::begin();
         for _ in 0..SPINS {
             // Unlike a try-lock, a load does not steal the cache line from the holder.
-            if !self.is_locked() && self.try_lock() {
+            if !self.is_locked() && self.try_lock().is_some() {
                 return;
             }
             ochre_os::thread::spin();

@@ -195,7 +195,9 @@ pub fn pairs(reply: &Value) -> Vec<(&Value, &Value)> {
         other => other
             .items()
             .unwrap_or_default()
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|two| (&two[0], &two[1]))
             .collect(),
     }

@@ -28,7 +28,7 @@ pub(crate) fn parse_save(words: &[&[u8]]) -> Result<Vec<SavePoint>, Refusal> {
         return Err(REFUSED);
     }
     let mut points = Vec::new();
-    for pair in words.chunks_exact(2) {
+    for pair in words.as_chunks::<2>().0 {
         let seconds = parse_i64(pair[0]).filter(|s| *s >= 1).ok_or(REFUSED)?;
         let changes = parse_i64(pair[1]).filter(|c| *c >= 0).ok_or(REFUSED)?;
         points.push(SavePoint { seconds, changes });
@@ -103,7 +103,7 @@ pub(crate) fn parse_output_limits(
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return Err("Wrong number of arguments in buffer limit configuration.".into());
     }
-    for group in words.chunks_exact(4) {
+    for group in words.as_chunks::<4>().0 {
         let class = class_of(group[0])
             .ok_or("Invalid client class specified in buffer limit configuration.")?;
         const REFUSED: &str =

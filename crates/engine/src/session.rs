@@ -85,8 +85,8 @@ impl Multi {
 
 impl Queued {
     /// The command's arguments, starting with its name.
-    pub(crate) fn args(&self) -> SmallVec<[&[u8]; 8]> {
-        let mut args = SmallVec::<[&[u8]; 8]>::new();
+    pub(crate) fn args(&self) -> SmallVec<&[u8], 8> {
+        let mut args = SmallVec::<&[u8], 8>::new();
         let mut rest = &self.packed[..];
         while let Some((len, tail)) = rest.split_first_chunk() {
             let (arg, tail) = tail.split_at(usize::from_ne_bytes(*len));

@@ -56,7 +56,7 @@ pub(crate) struct KeyState {
 }
 
 /// The states of one name, in all databases that have it.
-type KeyStates = SmallVec<[KeyState; 1]>;
+type KeyStates = SmallVec<KeyState, 1>;
 
 /// Keys by hash, as they were before a script changed them. A script is detached only after it has
 /// run for a while, but KEYS and DBSIZE must see none of its effects.

@@ -275,7 +275,7 @@ impl Shards {
         &self,
         keys: &[Key<'_>],
     ) -> impl ExactSizeIterator<Item = ShardId> + Clone + use<> {
-        let mut ids: SmallVec<[ShardId; 16]> = keys.iter().map(|key| self.of(key.hash)).collect();
+        let mut ids: SmallVec<ShardId, 16> = keys.iter().map(|key| self.of(key.hash)).collect();
         ids.sort_unstable();
         ids.dedup();
         ids.into_iter()

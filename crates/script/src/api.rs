@@ -150,7 +150,7 @@ fn number_text<'f>(stack: &mut Stack<'f>, number: f64, compat: Compat) -> &'f [u
 }
 
 /// The words of a command. They stay in the interpreter's strings.
-type Words<'f> = SmallVec<[&'f [u8]; 16]>;
+type Words<'f> = SmallVec<&'f [u8], 16>;
 
 fn read_words<'w, 'f: 'w>(
     stack: &mut Stack<'f>,

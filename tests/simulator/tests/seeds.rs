@@ -1,7 +1,5 @@
 //! The simulator itself: its seeds pass and repeat, and they find planted faults.
 
-#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
-
 use std::process::Command;
 
 use ochre_base::cases;

@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_new_cluster_has_the_slot_ranges_of_redis_cli_and_spreads_its_shards() {
         assert_eq!(first_slots(3), [0..=5460, 5461..=10922, 10923..=16383]);
-        assert_eq!(first_slots(1), [0..=16383]);
+        assert_eq!(first_slots(1), std::slice::from_ref(&(0..=16383)));
         let hosts = ["a", "a", "a", "b", "b", "b", "c", "c", "c"];
         let (primaries, replicas) = roles(&hosts, 3);
         for primary in primaries {

@@ -122,7 +122,9 @@ impl Reading<'_> {
         self.next = (cursor != 0).then(|| cursor.to_string());
 
         let pairs = items
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| (pair[0].bytes(), pair[1].bytes().unwrap_or_default()));
         match &*self.kind {
             "string" => self.elements.push(deep_hash(reply)),

@@ -36,7 +36,12 @@ pub(super) fn peek(connection: &mut Connection, key: &[u8], style: &Style) -> Re
         let mut reply = connection.ask(&command(first))?;
         if let (Some(items), "hash" | "zset") = (reply.items(), &*kind) {
             reply = Value::Map(
-                items.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect(),
+                items
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .map(|pair| (pair[0].clone(), pair[1].clone()))
+                    .collect(),
             );
         }
         beginning = style.reply(&[], &reply);

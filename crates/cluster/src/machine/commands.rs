@@ -48,7 +48,7 @@ pub(super) fn shown(word: &[u8]) -> String {
 /// Parses pairs of a first and a last slot.
 fn parse_ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
     let mut slots = SlotSet::default();
-    for pair in words.chunks_exact(2) {
+    for pair in words.as_chunks::<2>().0 {
         for slot in parse_slot(pair[0])?..=parse_slot(pair[1])? {
             slots.insert(slot);
         }

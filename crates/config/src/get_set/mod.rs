@@ -129,7 +129,7 @@ impl Config {
 
         // All names are checked before any value, so a bad name is reported first.
         let mut targets: Vec<(&'static str, Id)> = Vec::with_capacity(words.len() / 2);
-        for pair in words.chunks_exact(2) {
+        for pair in words.as_chunks::<2>().0 {
             let given = pair[0].as_ref();
             let (name, id) = find(given).ok_or_else(|| SetError::Unknown(given.to_vec()))?;
             self.may_set(name, id, context)?;
@@ -141,7 +141,7 @@ impl Config {
 
         let mut next: Vec<(Id, Value)> = Vec::with_capacity(targets.len());
         let mut notices = Vec::new();
-        for (&(name, id), pair) in targets.iter().zip(words.chunks_exact(2)) {
+        for (&(name, id), pair) in targets.iter().zip(words.as_chunks::<2>().0) {
             let failed = |message| SetError::Failed { name, message };
             let kind = id.directive().kind;
             let value =

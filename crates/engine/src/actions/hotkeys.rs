@@ -35,7 +35,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64
     let bytes = (request_bytes(args) + replied) as u64;
     let ratio = hot.ratio.load(Ordering::Relaxed);
     let taken = ratio <= 1 || cx.worker.work.rng.below(ratio) == 0;
-    let mut keys: SmallVec<[&[u8]; 4]> = SmallVec::new();
+    let mut keys: SmallVec<&[u8], 4> = SmallVec::new();
     if taken {
         each_key(&row.spec, args, |at, flags| {
             if !flags.contains(KeyFlags::NOT_KEY) {

@@ -158,7 +158,7 @@ pub fn announce(engine: &Engine, channel: &[u8], payload: &[u8]) {
 /// A command's Pub/Sub messages, keyspace events and MONITOR lines, matched and encoded.
 #[derive(Default)]
 pub(crate) struct Delivery<'a> {
-    pushes: SmallVec<[(Audience<'a>, Push); 2]>,
+    pushes: SmallVec<(Audience<'a>, Push), 2>,
     /// The messages for other cluster nodes, with their channels and payloads.
     for_bus: Vec<(PubSub, &'a [u8], &'a [u8])>,
 }

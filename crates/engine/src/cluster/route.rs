@@ -30,7 +30,7 @@ use ochre_command::{Key, ReplyError};
 use ochre_config::Compat;
 use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Kind;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::client_of;
 use crate::actions::pubsub;
@@ -74,7 +74,7 @@ const GET_ELSEWHERE: ReplyError = ReplyError::fixed(
 struct Keys<'a> {
     slot: u16,
     /// Each key with its database: a transaction may contain SELECT.
-    names: SmallVec<[(DbIndex, &'a [u8]); 4]>,
+    names: SmallVec<(DbIndex, &'a [u8]), 4>,
     /// A command writes one of the keys into another database.
     changes_database: bool,
     /// The names are keys, and not only routed like them.
@@ -86,7 +86,7 @@ struct Keys<'a> {
 impl<'a> Keys<'a> {
     /// One ordinary key.
     fn one(db: DbIndex, name: &'a [u8]) -> Self {
-        let (slot, names) = (slot_of(name), smallvec![(db, name)]);
+        let (slot, names) = (slot_of(name), SmallVec::from([(db, name)]));
         Self { slot, names, changes_database: false, are_keys: true, are_channels: false }
     }
 
@@ -104,7 +104,7 @@ impl<'a> Keys<'a> {
 }
 
 /// The keys of a command or transaction, grouped by slot.
-type Slots<'a> = SmallVec<[Keys<'a>; 1]>;
+type Slots<'a> = SmallVec<Keys<'a>, 1>;
 
 /// Adds a command's keys; an error if SORT would read keys of other slots.
 fn collect<'a>(
@@ -340,7 +340,7 @@ fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
 /// Counts the keys that are absent or expired. If one of the keys is in use, the command is retried
 /// later.
 fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> Result<usize, Stop> {
-    let keys: SmallVec<[Key<'_>; 4]> = names.iter().map(|(_, name)| Key::new(name)).collect();
+    let keys: SmallVec<Key<'_>, 4> = names.iter().map(|(_, name)| Key::new(name)).collect();
     let locked = cx.worker.runner.lock_keys(&keys).map_err(Stop::Retry)?;
     let mut missing = 0;
     for (&(index, _), &key) in names.iter().zip(&keys) {

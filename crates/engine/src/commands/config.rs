@@ -85,7 +85,7 @@ fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn redact_values(args: &mut [&[u8]]) {
-    for pair in args[2..].chunks_exact_mut(2) {
+    for pair in args[2..].as_chunks_mut::<2>().0 {
         if ochre_config::table::find(pair[0]).is_some_and(|(_, id)| id.directive().sensitive) {
             pair[1] = REDACTED;
         }

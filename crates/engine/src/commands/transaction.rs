@@ -232,8 +232,8 @@ fn all_hold(
 /// A queued command, ready to run.
 struct Command<'q> {
     row: &'static Row,
-    args: SmallVec<[&'q [u8]; 8]>,
-    keys: SmallVec<[Key<'q>; 8]>,
+    args: SmallVec<&'q [u8], 8>,
+    keys: SmallVec<Key<'q>, 8>,
     large: Option<&'q LargeArgument>,
 }
 

@@ -213,7 +213,7 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
         MEM_CLUSTER_LINKS: server.engine.cluster.links().1,
         MEM_AOF_BUFFER: server.engine.host.aof_facts(server.engine).unwritten_bytes,
         MEM_OVERHEAD_DB_HASHTABLE_REHASHING: 0,
-        MEM_ALLOCATOR: "jemalloc-5.3.0",
+        MEM_ALLOCATOR: "jemalloc-5.4.0",
         ACTIVE_DEFRAG_RUNNING: server.stats.defrag.running_percent,
         LAZYFREE_PENDING_OBJECTS: lazyfree::pending(),
         LAZYFREED_OBJECTS: lazyfree::freed(),

@@ -59,12 +59,12 @@ struct Command {
     end: usize,
 }
 
-type Commands = SmallVec<[Command; BATCH]>;
+type Commands = SmallVec<Command, BATCH>;
 
 /// The arguments and hashed keys of all commands of a batch.
 struct Operands<'a> {
-    args: SmallVec<[&'a [u8]; 4 * BATCH]>,
-    keys: SmallVec<[Key<'a>; BATCH]>,
+    args: SmallVec<&'a [u8], { 4 * BATCH }>,
+    keys: SmallVec<Key<'a>, BATCH>,
 }
 
 /// The inline commands of a batch as they arrived, with their offsets. The parser unquotes them in

@@ -59,7 +59,7 @@ fn has_much_to_do(
             let db = locked.db(cx.session.db, *key);
             Some(db.stored(&db.entry(db.find(*key)?)))
         };
-        let values: SmallVec<[_; 4]> = keys.iter().map(value).collect();
+        let values: SmallVec<_, 4> = keys.iter().map(value).collect();
         visits_large_part(
             row,
             &Preview { args, values: &values, limits: &cx.worker.runtime.limits },

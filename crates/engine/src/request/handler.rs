@@ -39,7 +39,7 @@ pub(crate) struct Call<'a> {
 
 /// The keys that a command names.
 #[inline]
-pub(crate) fn keys_of<'a>(row: &Row, args: &[&'a [u8]]) -> SmallVec<[Key<'a>; 8]> {
+pub(crate) fn keys_of<'a>(row: &Row, args: &[&'a [u8]]) -> SmallVec<Key<'a>, 8> {
     let mut keys = SmallVec::new();
     each_key(&row.spec, args, |at, flags| {
         if !flags.contains(KeyFlags::NOT_KEY) {

@@ -16,7 +16,7 @@ use crate::engine::Engine;
 use crate::state::registry::Row;
 
 /// The elements to prefetch for one batch.
-pub(crate) type Elements<'a> = SmallVec<[Element<'a>; 16]>;
+pub(crate) type Elements<'a> = SmallVec<Element<'a>, 16>;
 
 /// An element of a large collection that a command will look up, with the collection's key.
 pub(crate) type Element<'a> = (Key<'a>, &'a [u8]);

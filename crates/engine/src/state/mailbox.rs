@@ -29,7 +29,7 @@ use ochre_base::recipient::Recipient;
 use ochre_os::channel::Sender;
 use ochre_os::process::Local;
 use ochre_resp::Output;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::state::group::leader_term::LeaderTerm;
 use crate::state::tracking::{Cause, Names};
@@ -184,7 +184,7 @@ impl Drop for Undelivered {
 pub type Pushes = Vec<(ClientIds, Push)>;
 
 /// The IDs of one event loop's clients that get a push.
-pub type ClientIds = SmallVec<[u64; 2]>;
+pub type ClientIds = SmallVec<u64, 2>;
 
 /// A connection on its way to another event loop. Only the server knows its type.
 pub type Migrant = Box<dyn Any + Send>;
@@ -344,7 +344,7 @@ pub fn send(mailboxes: &[Mailbox], client: &Recipient, message: Message) {
 /// released its locks.
 pub(crate) struct Pusher<'m> {
     mailboxes: &'m [Mailbox],
-    asleep: SmallVec<[u16; 8]>,
+    asleep: SmallVec<u16, 8>,
 }
 
 impl<'m> Pusher<'m> {
@@ -356,7 +356,7 @@ impl<'m> Pusher<'m> {
     pub(crate) fn push<'r>(&mut self, clients: impl Iterator<Item = &'r Recipient>, push: &Push) {
         let mailboxes = self.mailboxes;
         let has_loop = |client: &&Recipient| usize::from(client.event_loop()) < mailboxes.len();
-        let mut rest: SmallVec<[_; 8]> = clients.filter(has_loop).collect();
+        let mut rest: SmallVec<_, 8> = clients.filter(has_loop).collect();
 
         while let Some((index, mut queue)) = rest.first().and_then(|it| lock_for(mailboxes, it)) {
             let here = rest.iter().filter(|client| client.event_loop() == index);
@@ -410,7 +410,9 @@ pub fn migrate(mailboxes: &[Mailbox], client: &Recipient, to: u16, connection: M
     client.move_to(to);
     target.migrants.push(connection);
     target.messages.extend(source.messages.extract_if(.., |it| it.client() == Some(id)));
-    target.pushes.extend(take_out(&mut source.pushes, id).map(|push| (smallvec![id], push)));
+    target
+        .pushes
+        .extend(take_out(&mut source.pushes, id).map(|push| (ClientIds::from([id]), push)));
 
     drop(source);
     mailboxes[usize::from(to)].notify(target);

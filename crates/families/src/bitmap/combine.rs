@@ -92,7 +92,7 @@ fn operation(word: &[u8], sources: usize) -> Result<Operation> {
 fn bitop(ctx: &mut Ctx<'_>) -> Result {
     let operation = operation(ctx.args[1], ctx.args.len() - 3)?;
     let target = ctx.key(2);
-    let sources: SmallVec<[Key<'_>; 8]> = (3..ctx.args.len()).map(|at| ctx.key(at)).collect();
+    let sources: SmallVec<Key<'_>, 8> = (3..ctx.args.len()).map(|at| ctx.key(at)).collect();
     for source in &sources {
         ctx.data.lookup_read(*source);
     }
@@ -124,13 +124,13 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn combine(data: &Data<'_>, operation: Operation, sources: &[Key<'_>]) -> Result<Vec<u8>> {
-    let mut texts: SmallVec<[Option<Text<'_>>; 8]> = SmallVec::new();
+    let mut texts: SmallVec<Option<Text<'_>>, 8> = SmallVec::new();
     for source in sources {
         let entry_ref = data.db_of(*source).find(*source);
         texts.push(entry_ref.map(|entry_ref| data.text_at(*source, entry_ref)).transpose()?);
     }
-    let mut buffers: SmallVec<[_; 8]> = SmallVec::from_elem(TextBuffer::default(), texts.len());
-    let mut slices: SmallVec<[&[u8]; 8]> = SmallVec::new();
+    let mut buffers: SmallVec<_, 8> = texts.iter().map(|_| TextBuffer::default()).collect();
+    let mut slices: SmallVec<&[u8], 8> = SmallVec::new();
     for (text, room) in texts.iter().zip(&mut buffers) {
         slices.push(text.map_or(&[][..], |text| text.bytes(room)));
         token::check()?;

@@ -81,7 +81,7 @@ struct Operation {
     offset: u64,
 }
 
-type Operations = SmallVec<[Operation; 4]>;
+type Operations = SmallVec<Operation, 4>;
 
 impl Operation {
     fn is_read(self) -> bool {

@@ -90,7 +90,7 @@ pub(crate) fn with_bytes_mut<R>(
 
     let mut buffer = TextBuffer::default();
     let old = data.text_at(key, entry_ref)?.bytes(&mut buffer);
-    let old: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
+    let old: SmallVec<u8, INLINE_STRING_MAX> = SmallVec::from(old);
     Ok(make(data, key, Some(entry_ref), &old, len, change))
 }
 
@@ -105,7 +105,7 @@ fn make<R>(
 ) -> R {
     let len = len.max(old.len());
     if len <= INLINE_STRING_MAX {
-        let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
+        let mut text: SmallVec<u8, INLINE_STRING_MAX> = SmallVec::from(old);
         text.resize(len, 0);
         let result = change(&mut text);
         let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));

@@ -91,7 +91,7 @@ fn geoadd(ctx: &mut Ctx<'_>) -> Result {
     }
 
     // All positions are validated first, so an error changes nothing.
-    let mut places: SmallVec<[ScoredMember<'_>; 4]> = SmallVec::new();
+    let mut places: SmallVec<ScoredMember<'_>, 4> = SmallVec::new();
     for [longitude, latitude, member] in triples {
         let score = geohash::encode(position(longitude, latitude)?);
         places.push(ScoredMember { score, member });
@@ -145,10 +145,10 @@ fn add_all(
 }
 
 fn log(ctx: &mut Ctx<'_>, options: Options, places: &[ScoredMember<'_>]) {
-    let scores: Vec<SmallVec<[u8; I64_TEXT_MAX]>> = places
+    let scores: Vec<SmallVec<u8, I64_TEXT_MAX>> = places
         .iter()
         .map(|ScoredMember { score, .. }| {
-            SmallVec::from_slice(format_i64(*score as i64, &mut [0; I64_TEXT_MAX]))
+            SmallVec::from(format_i64(*score as i64, &mut [0; I64_TEXT_MAX]))
         })
         .collect();
     let mut args: Vec<&[u8]> = vec![b"ZADD", ctx.args[1]];

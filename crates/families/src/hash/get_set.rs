@@ -258,8 +258,8 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
 
 /// Whether FNX or FXX lets all fields be set.
 fn fields_allow(hash: Option<HashRef<'_>>, only: Only, pairs: &[&[u8]], now: u64) -> bool {
-    let is_there = |pair: &[&[u8]]| hash.is_some_and(|hash| hash.contains(pair[0], now));
-    let mut pairs = pairs.chunks_exact(2);
+    let is_there = |pair: &[&[u8]; 2]| hash.is_some_and(|hash| hash.contains(pair[0], now));
+    let mut pairs = pairs.as_chunks::<2>().0.iter();
     match only {
         Only::Always => true,
         Only::IfAbsent => !pairs.any(is_there),
@@ -269,7 +269,7 @@ fn fields_allow(hash: Option<HashRef<'_>>, only: Only, pairs: &[&[u8]], now: u64
 
 /// Extracts the field names from alternating names and values.
 fn names<'a>(pairs: &[&'a [u8]]) -> Names<'a> {
-    pairs.chunks_exact(2).map(|pair| pair[0]).collect()
+    pairs.as_chunks::<2>().0.iter().map(|pair| pair[0]).collect()
 }
 
 /// Sets fields with an expiry in the past, which deletes them. Does not create the hash.
@@ -311,7 +311,7 @@ fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: UnixTime) -> 
     let now = now_ms(ctx);
     ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             hash.set_keeping_expiry(limits, pair[0], pair[1], now);
             hash.set_expiry(pair[0], as_field_time(at));
         }
@@ -331,7 +331,7 @@ fn set_without_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Resul
     let now = now_ms(ctx);
     ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             hash.set(limits, pair[0], pair[1], now);
         }
         Ok(())
@@ -349,7 +349,7 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
     let mut any_expires = false;
     ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             match hash.view().find_any(pair[0]) {
                 Some(old) if old.is_expired(now) => expired.push(pair[0]),
                 Some(old) => any_expires |= old.expire_at_ms.is_some(),
@@ -375,8 +375,8 @@ fn set_keeping_expiries(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Res
     let mut count_buffer = [0; I64_TEXT_MAX];
     let count = format_i64((pairs.len() / 2) as i64, &mut count_buffer);
     let mut effect: Names<'_> = SmallVec::new();
-    effect.extend_from_slice(&[b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", count]);
-    effect.extend_from_slice(pairs);
+    effect.extend_from_slice_copy(&[b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", count]);
+    effect.extend_from_slice_copy(pairs);
     ctx.data.effect(effect.iter());
     Ok(())
 }

@@ -96,7 +96,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     let pairs = Vec::from_iter(pairs);
     let mut hash = Hash::new();
     hash.expect(data.env.limits, fields.len());
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         hash.set(data.env.limits, pair[0], pair[1], 0);
     }
 

@@ -67,8 +67,8 @@ fn read_hash<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<HashRef<
 /// Logs the values of fields, given as name, value, name, value and so on.
 fn log_values(data: &mut Data<'_>, key: Key<'_>, pairs: &[&[u8]]) {
     let mut effect: Names<'_> = SmallVec::new();
-    effect.extend_from_slice(&[b"HSET", key.name]);
-    effect.extend_from_slice(pairs);
+    effect.extend_from_slice_copy(&[b"HSET", key.name]);
+    effect.extend_from_slice_copy(pairs);
     data.effect(effect.iter());
 }
 

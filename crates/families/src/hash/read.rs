@@ -316,7 +316,7 @@ fn hscan(ctx: &mut Ctx<'_>) -> Result {
     };
     let options = ScanOptions::parse(ctx.args, true)?;
 
-    let mut found: SmallVec<[Field<'_>; 32]> = SmallVec::new();
+    let mut found: SmallVec<Field<'_>, 32> = SmallVec::new();
     let next = options.run(cursor, |cursor| {
         let mut visited = 0;
         let next = hash.scan(cursor, now, |field| {

@@ -78,7 +78,7 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
         hash.expect(limits, pairs.len() / 2);
         let mut added = 0;
         let has_ttls = hash.view().expiring() > 0;
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             if has_ttls && hash.view().find_any(pair[0]).is_some_and(|old| old.is_expired(now)) {
                 expired.push(pair[0]);
             }

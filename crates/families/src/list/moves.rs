@@ -89,12 +89,12 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     token::reserve(copy_bytes)?;
 
     let same = source.name == target.name;
-    let mut element: SmallVec<[u8; 128]> = SmallVec::new();
+    let mut element: SmallVec<u8, 128> = SmallVec::new();
     let edited = ctx.data.edit(source, None, |value, limits, _| {
         let list = list_mut(value)?;
         let page = limits.list_page();
         list.pop(page, from, |entry| {
-            element.extend_from_slice(entry.text(&mut [0; 20]));
+            element.extend_from_slice_copy(entry.text(&mut [0; 20]));
         });
         if same {
             // Pushing in the same edit keeps a one-element list from being deleted.

@@ -138,7 +138,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// The source sets in argument order; `None` for an absent key.
-type Sources<'d> = SmallVec<[Option<SetRef<'d>>; 8]>;
+type Sources<'d> = SmallVec<Option<SetRef<'d>>, 8>;
 
 /// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,7 +191,7 @@ impl Operation {
 /// The sets under `names`. Looks all up before it borrows any, since a lookup may delete an expired
 /// key.
 fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sources<'d>> {
-    let mut keys: SmallVec<[Key<'a>; 8]> = SmallVec::with_capacity(names.len());
+    let mut keys: SmallVec<Key<'a>, 8> = SmallVec::with_capacity(names.len());
     for name in names {
         let key = data.key(name);
         data.lookup_read(key);
@@ -241,7 +241,7 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
         return;
     };
 
-    let mut others: SmallVec<[SetRef<'_>; 8]> = others.iter().copied().flatten().collect();
+    let mut others: SmallVec<SetRef<'_>, 8> = others.iter().copied().flatten().collect();
     let lookups = first.len().saturating_mul(sets.len()) / 2;
     let removals = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
     // A copy of the first set would have its expired members.
@@ -433,7 +433,7 @@ fn sunioncard(ctx: &mut Ctx<'_>) -> Result {
 
 /// The size of the union, at most `cap`.
 fn count_union(sets: &Sources<'_>, limits: &Limits, cap: u64) -> u64 {
-    let mut present: SmallVec<[SetRef<'_>; 8]> = sets.iter().copied().flatten().collect();
+    let mut present: SmallVec<SetRef<'_>, 8> = sets.iter().copied().flatten().collect();
     // Query the largest set in place, and copy only the members that it lacks.
     present.sort_by_cached_key(|set| std::cmp::Reverse(set.len()));
     let Some((largest, others)) = present.split_first() else {

@@ -267,7 +267,7 @@ fn sscan(ctx: &mut Ctx<'_>) -> Result {
     let set = set_view(stored, now)?;
     let options = ScanOptions::parse(ctx.args, false)?;
 
-    let mut found: SmallVec<[Entry<'_>; 32]> = SmallVec::new();
+    let mut found: SmallVec<Entry<'_>, 32> = SmallVec::new();
     let next = options.run(cursor, |cursor| {
         let mut visited = 0;
         let next = set.scan(cursor, |entry| {

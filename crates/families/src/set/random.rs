@@ -67,14 +67,14 @@ fn pop_one(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let logs = ctx.data.env.log.is_on();
     let reply = &mut ctx.reply;
-    let mut member: SmallVec<[u8; 64]> = SmallVec::new();
+    let mut member: SmallVec<u8, 64> = SmallVec::new();
     let edited = ctx.data.edit(key, None, |value, _, work| {
         set_mut(value)?.pop(
             || work.rng.next_u64(),
             |entry| {
                 write_entry(reply, entry);
                 if logs {
-                    member.extend_from_slice(entry.text(&mut [0; 20]));
+                    member.extend_from_slice_copy(entry.text(&mut [0; 20]));
                 }
             },
         );

@@ -404,7 +404,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>) -> Result {
 
 /// Fails if the streams that are named more than once could make the reply exceed the command's budget.
 fn reserve_for_repeats(ctx: &mut Ctx<'_>, names: &[&[u8]]) -> Result {
-    let mut names = SmallVec::<[&[u8]; 8]>::from_slice(names);
+    let mut names = SmallVec::<&[u8], 8>::from(names);
     names.sort_unstable();
     let mut bytes = 0;
     for same in names.chunk_by(|a, b| a == b).filter(|same| same.len() > 1) {

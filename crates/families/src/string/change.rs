@@ -147,7 +147,7 @@ fn overwrite(
     let old = ctx.data.text_at(key, entry_ref)?.bytes(&mut buffer);
     let len = old.len().max(end);
     if len <= INLINE_STRING_MAX {
-        let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
+        let mut text: SmallVec<u8, INLINE_STRING_MAX> = SmallVec::from(old);
         text.resize(len, 0);
         text[offset..end].copy_from_slice(part);
         let expiry = ctx.data.expiry_at(key, entry_ref);

@@ -26,7 +26,7 @@ pub mod expire;
 pub(crate) mod mistakes;
 
 /// Names of subkeys that a command has touched.
-pub(crate) type Names<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Names<'a> = SmallVec<&'a [u8], 8>;
 
 /// A type that has subkeys, with the words of its commands and events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,10 +87,10 @@ impl Holder {
     /// Logs a command whose last arguments are the keyword, the number of subkeys and their names.
     fn log_counted(self, data: &mut Data<'_>, start: &[&[u8]], names: &[&[u8]]) {
         let mut buffer = [0; I64_TEXT_MAX];
-        let mut effect = Names::from_slice(start);
+        let mut effect = Names::from(start);
         effect.push(self.choose(b"FIELDS", &b"MEMBERS"[..]));
         effect.push(format_i64(names.len() as i64, &mut buffer));
-        effect.extend_from_slice(names);
+        effect.extend_from_slice_copy(names);
         data.effect(effect.iter());
     }
 
@@ -114,8 +114,8 @@ impl Holder {
 
     /// Logs the removal of subkeys.
     pub(crate) fn log_removal(self, data: &mut Data<'_>, key: Key<'_>, names: &[&[u8]]) {
-        let mut effect = Names::from_slice(&[self.choose(b"HDEL", b"SREM"), key.name]);
-        effect.extend_from_slice(names);
+        let mut effect = Names::from(&[self.choose(b"HDEL", b"SREM"), key.name]);
+        effect.extend_from_slice_copy(names);
         data.effect(effect.iter());
     }
 

@@ -135,7 +135,7 @@ struct Tally {
 // HOT PATH: up to four pairs are read without an allocation.
 fn add(ctx: &mut Ctx<'_>, options: Options, pairs: &[[&[u8]; 2]]) -> Result {
     options.check(pairs.len())?;
-    let scores: SmallVec<[f64; 4]> =
+    let scores: SmallVec<f64, 4> =
         pairs.iter().map(|[score, _]| float(score)).collect::<Result<_>>()?;
 
     let key = ctx.key(1);

@@ -292,7 +292,7 @@ impl Shards {
     /// Tells the owner of an obstacle to wake its queue. Returns false if the obstacle has gone.
     fn mark_awaited(&self, obstacle: Obstacle) -> bool {
         let mark = |word: &AtomicU64, bit, stands: &dyn Fn(u64) -> bool| {
-            word.fetch_update(SeqCst, SeqCst, |word| stands(word).then_some(word | bit)).is_ok()
+            word.try_update(SeqCst, SeqCst, |word| stands(word).then_some(word | bit)).is_ok()
         };
         match obstacle {
             Obstacle::Shard(id) => self.mark_shard_awaited(id),
@@ -534,7 +534,7 @@ impl<'k> Runner<'k> {
         }
 
         let take = |old| (old & blocking == 0).then_some(old | HELD);
-        while flag.fetch_update(SeqCst, SeqCst, take).is_err() {
+        while flag.try_update(SeqCst, SeqCst, take).is_err() {
             if !self.spin_for_flag(blocking) {
                 return Err(Obstacle::Exclusive);
             }

@@ -16,7 +16,7 @@ const TTL_MAX_MS: i64 = 1 << 48;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct KeyCounts {
     /// The databases that have keys, in ascending order.
-    pub dbs: SmallVec<[DbCounts; 1]>,
+    pub dbs: SmallVec<DbCounts, 1>,
     /// Number of keys that clients track.
     pub tracked_keys: usize,
     /// Number of registrations on the tracked keys.

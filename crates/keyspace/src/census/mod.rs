@@ -235,7 +235,7 @@ impl Locked<'_> {
 
     /// Calls [`Locked::note_numbers`] for each locked shard.
     pub fn note_all_numbers(&mut self) {
-        for id in self.ids().collect::<smallvec::SmallVec<[ShardId; 8]>>() {
+        for id in self.ids().collect::<smallvec::SmallVec<ShardId, 8>>() {
             self.note_numbers(id);
         }
     }

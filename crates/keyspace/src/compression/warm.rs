@@ -35,7 +35,7 @@ impl Lease {
     /// Adds `bytes` to `total`, unless that has reached `limit`.
     pub(super) fn take(total: &Arc<AtomicUsize>, bytes: usize, limit: usize) -> Option<Self> {
         let add = |sum: usize| (sum < limit).then_some(sum + bytes);
-        total.fetch_update(Relaxed, Relaxed, add).ok()?;
+        total.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Self { total: Arc::clone(total), bytes })
     }
 }

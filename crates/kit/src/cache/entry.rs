@@ -127,12 +127,12 @@ fn codec(error: impl Into<BoxError>) -> Error {
 
 #[cfg(feature = "lz4")]
 fn compress(body: &[u8]) -> Result<Vec<u8>> {
-    Ok(lz4_flex::compress_prepend_size(body))
+    Ok(lz4_flex::block::compress_prepend_size(body))
 }
 
 #[cfg(feature = "lz4")]
 fn decompress(body: &[u8]) -> Result<Vec<u8>> {
-    lz4_flex::decompress_size_prepended(body).map_err(codec)
+    lz4_flex::block::decompress_size_prepended(body).map_err(codec)
 }
 
 #[cfg(not(feature = "lz4"))]

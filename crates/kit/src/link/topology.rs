@@ -182,6 +182,7 @@ impl Topology {
     pub(crate) fn new(target: Target, reply_timeout: Duration) -> RedisResult<Topology> {
         // rustls needs a process-wide crypto provider. The application may have installed one.
         #[cfg(feature = "tls")]
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but builds fast")]
         drop(rustls::crypto::ring::default_provider().install_default());
 
         let mut topology = Topology::empty(reply_timeout);

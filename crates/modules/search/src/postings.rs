@@ -21,7 +21,7 @@ use crate::schema::FieldMask;
 const BLOCK_BYTES: usize = 256;
 
 /// Encoded numbers. Most payloads and most patches of a block are short.
-pub(crate) type Bytes = SmallVec<[u8; 24]>;
+pub(crate) type Bytes = SmallVec<u8, 24>;
 
 /// The occurrences of a term in one document.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -52,7 +52,7 @@ impl<'a> Posting<'a> {
         if self != Self::TAG {
             put(&mut payload, self.frequency.into());
             put(&mut payload, self.fields);
-            payload.extend_from_slice(self.positions);
+            payload.extend_from_slice_copy(self.positions);
         }
         payload
     }
@@ -183,7 +183,7 @@ impl Block {
             found.advance();
         }
 
-        let old = (found.id == id).then(|| Bytes::from_slice(found.payload));
+        let old = (found.id == id).then(|| Bytes::from(found.payload));
         if old.as_deref() == payload {
             return old;
         }
@@ -194,7 +194,7 @@ impl Block {
         if let Some(payload) = payload {
             put(&mut patch, (id - previous).into());
             put(&mut patch, payload.len() as u128);
-            patch.extend_from_slice(payload);
+            patch.extend_from_slice_copy(payload);
             previous = id;
         }
 
@@ -233,7 +233,7 @@ impl Block {
 
 #[derive(Debug, Default)]
 pub(crate) struct Postings {
-    blocks: SmallVec<[Block; 1]>,
+    blocks: SmallVec<Block, 1>,
     count: u32,
 }
 
@@ -320,7 +320,7 @@ impl Postings {
         for block in &new {
             totals.count_block(block, 1);
         }
-        self.blocks.insert_many(at, new);
+        self.blocks.splice(at..at, new);
         if self.blocks.len() <= self.blocks.capacity() / 4 {
             self.blocks.shrink_to_fit();
         }

@@ -296,6 +296,7 @@ impl Allowed {
         }
 
         let cipher_suites = [suites.offered, older.offered].concat();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but builds fast")]
         let provider = CryptoProvider { cipher_suites, ..ring::default_provider() };
         Ok(Self { provider: Arc::new(provider), versions: versions.offered, notices })
     }

@@ -56,7 +56,7 @@ fn every_truncated_payload_is_refused() {
             let found = restore(&with_footer(&body[..cut], version), &Limits::default());
             assert!(found.is_err(), "type {} cut at {cut} of {}", body[0], body.len());
         }
-        let mut longer = body.clone();
+        let mut longer = body;
         longer.push(0);
         assert!(restore(&with_footer(&longer, version), &Limits::default()).is_err());
     }

@@ -60,7 +60,7 @@ impl ArgRange {
 }
 
 /// The arguments of one command; eight fit without an allocation.
-pub type Args = SmallVec<[ArgRange; 8]>;
+pub type Args = SmallVec<ArgRange, 8>;
 
 /// An argument that was read into an allocation of its own, so that a key can keep it without a
 /// copy. An empty argument stands for it in the first command of the input.
@@ -271,7 +271,7 @@ impl Parser {
 
             self.left = count as u32;
             self.at = after;
-            if count as usize > args.inline_size() {
+            if count as usize > Args::inline_size() {
                 args.reserve((count as usize).min(ARGS_RESERVE_MAX));
             }
         } else {

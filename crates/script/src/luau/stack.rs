@@ -11,7 +11,7 @@
 //!   value, and a [`Value`] may borrow a string in place: Luau never moves one.
 //! - Only the values above `pinned` are consumed. They are the results of a native function.
 //!
-//! Luau 0.740 grows the stack by itself in each function that pushes. A test checks that.
+//! Since 0.740, Luau grows the stack by itself in each function that pushes. A test checks that.
 
 use std::ffi::{CStr, CString, c_int};
 use std::marker::PhantomData;

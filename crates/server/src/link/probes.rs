@@ -230,7 +230,7 @@ impl Prober {
             // by stale DNS, and would go on answering.
             let is_own = group::with(engine, |machine| machine.name() == Some(&self.name));
             self.source = if is_named && !is_own { Source::LastAnswer } else { Source::Dns };
-            self.client = Some(client).filter(|_| asked_at - self.connected_at < CONNECTION_MS);
+            self.client = (asked_at - self.connected_at < CONNECTION_MS).then_some(client);
         }
 
         // A node without a name would take that of another, if the leader's address for it led here.

@@ -300,8 +300,10 @@ mod tests {
 
     /// Bytes that this thread holds, by the allocator's own count.
     fn held() -> u64 {
-        let allocated = tikv_jemalloc_ctl::thread::allocatedp::read().unwrap().get();
-        allocated - tikv_jemalloc_ctl::thread::deallocatedp::read().unwrap().get()
+        let allocated = tikv_jemalloc_ctl::thread::allocatedp::read().unwrap();
+        let freed = tikv_jemalloc_ctl::thread::deallocatedp::read().unwrap();
+        // SAFETY: the counters belong to this thread, which is running a test and not ending.
+        unsafe { allocated.get() - freed.get() }
     }
 
     /// One value of each type, with `elements` elements of `len` bytes.

@@ -45,7 +45,7 @@ impl Clock {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let add = |ahead: u64| Some(ahead.saturating_add(us).min(AHEAD_US_MAX));
         // The update cannot fail, because the closure always returns `Some`.
-        let _ = self.ahead_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
+        let _ = self.ahead_us.try_update(Ordering::AcqRel, Ordering::Acquire, add);
     }
 
     /// Nanoseconds since process start. Cheap to read.

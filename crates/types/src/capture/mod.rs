@@ -143,7 +143,7 @@ pub enum Part {
 #[derive(Debug, Default)]
 pub struct Step {
     /// The parts captured in this step, in order.
-    pub parts: SmallVec<[Part; 2]>,
+    pub parts: SmallVec<Part, 2>,
     /// Whether this step completed the capture.
     pub is_last: bool,
 }
@@ -335,7 +335,7 @@ impl Kept {
 }
 
 /// The elements that one step of a table's scan has found, and that are still to be emitted.
-pub(crate) struct Scanned<T>(SmallVec<[(u64, usize, T); 16]>);
+pub(crate) struct Scanned<T>(SmallVec<(u64, usize, T), 16>);
 
 impl<T> Scanned<T> {
     pub(crate) fn new() -> Self {

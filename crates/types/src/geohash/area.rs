@@ -100,7 +100,7 @@ impl Area {
     }
 
     /// The half-open score ranges to search for positions in the area.
-    pub fn cover(&self) -> SmallVec<[Range<u64>; 9]> {
+    pub fn cover(&self) -> SmallVec<Range<u64>, 9> {
         let bounds = self.bounds();
         let mut steps = estimate_steps(self.reach(&bounds), self.center.latitude);
         let mut cell = MAP.cell(self.center, steps);
@@ -199,7 +199,7 @@ fn reaches(cell: Cell, bounds: &Bounds) -> bool {
 }
 
 /// The cell and those neighbours that the bounds reach into, as ranges of scores.
-fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
+fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<Range<u64>, 9> {
     let ([west, east], [south, north]) = MAP.edges(cell);
     let useless = |(to_east, to_north): (i32, i32)| {
         cell.steps >= 2
@@ -209,7 +209,7 @@ fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
                 || to_east > 0 && east > bounds.east)
     };
 
-    let mut ranges: SmallVec<[Range<u64>; 9]> = SmallVec::new();
+    let mut ranges: SmallVec<Range<u64>, 9> = SmallVec::new();
     for (i, way) in AROUND.into_iter().enumerate() {
         if useless(way) {
             continue;

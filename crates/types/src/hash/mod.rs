@@ -387,9 +387,9 @@ fn write_table(
 /// Converts packed pairs to triples with an expiry of 0.
 fn with_expiries(pairs: &[u8]) -> Vec<u8> {
     let none = Encoded::of_int(0);
-    let elements: SmallVec<[Entry<'_>; 64]> = packed::iter(pairs).collect();
+    let elements: SmallVec<Entry<'_>, 64> = packed::iter(pairs).collect();
     let mut triples = Vec::with_capacity(pairs.len() + elements.len() / 2 * none.len() + 8);
-    for pair in elements.chunks_exact(PAIR) {
+    for pair in elements.as_chunks::<PAIR>().0 {
         packed::push_encoded(&mut triples, &Encoded::of_entry(pair[0]));
         packed::push_encoded(&mut triples, &Encoded::of_entry(pair[1]));
         packed::push_encoded(&mut triples, &none);

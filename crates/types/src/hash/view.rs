@@ -169,7 +169,7 @@ impl<'a> HashRef<'a> {
         mut emit: impl FnMut(Field<'a>),
     ) {
         let Self::Table(table) = self else {
-            let live: SmallVec<[Field<'a>; 32]> = self.iter(now_ms).collect();
+            let live: SmallVec<Field<'a>, 32> = self.iter(now_ms).collect();
             if !live.is_empty() {
                 for _ in 0..n {
                     emit(live[below(random(), live.len())]);

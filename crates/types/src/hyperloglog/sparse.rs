@@ -73,7 +73,7 @@ impl Run {
 }
 
 /// Appends a run, unless it is empty.
-fn append(out: &mut SmallVec<[u8; 8]>, value: u8, len: usize) {
+fn append(out: &mut SmallVec<u8, 8>, value: u8, len: usize) {
     if len == 0 {
         return;
     }
@@ -83,7 +83,7 @@ fn append(out: &mut SmallVec<[u8; 8]>, value: u8, len: usize) {
     } else if len < ZERO_MAX {
         out.push(len as u8);
     } else {
-        out.extend_from_slice(&[0x40 | (len >> 8) as u8, len as u8]);
+        out.extend_from_slice_copy(&[0x40 | (len >> 8) as u8, len as u8]);
     }
 }
 

@@ -169,7 +169,7 @@ impl Block {
         let mut body = Vec::with_capacity(FIRST_CAPACITY);
         let fields = pairs.len() / 2;
         listpack::push_int(&mut body, fields as i64);
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             listpack::push_text(&mut body, pair[0]);
         }
         listpack::push_int(&mut body, 0);
@@ -241,7 +241,7 @@ impl Block {
 
         // The count includes the flags, both parts of the ID and, if stored, the field count.
         let pieces = if same {
-            for pair in pairs.chunks_exact(2) {
+            for pair in pairs.as_chunks::<2>().0 {
                 listpack::push_text(body, pair[1]);
             }
             fields + 3
@@ -278,7 +278,7 @@ impl Block {
             return false;
         }
         let Some(mut at) = self.names_at() else { return false };
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             let Some((name, next)) = listpack::read(&self.body, at) else { return false };
             if !name.is_text(pair[0]) {
                 return false;

@@ -143,7 +143,7 @@ pub fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
     const PRIME: u128 = (1 << 88) + 0x13B;
     const BASIS: u128 = 0x6C62_272E_07BB_0142_62B8_2175_6295_C58D;
     let mut sum = pairs.len() as u128;
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let mut hash = BASIS;
         for text in pair {
             // The length keeps "ab","c" apart from "a","bc".

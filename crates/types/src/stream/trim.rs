@@ -199,7 +199,7 @@ impl Stream {
     fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
         let Some(block) = self.blocks.get(&master) else { return false };
 
-        let mut to_delete = SmallVec::<[EntryHeader; 4]>::new();
+        let mut to_delete = SmallVec::<EntryHeader, 4>::new();
         let mut at = block.first_at();
         let mut has_stopped = false;
         while let Some(place) = block.place(at) {

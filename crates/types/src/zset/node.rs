@@ -182,7 +182,7 @@ impl<const F: usize> Index<F> {
     }
 }
 
-pub(super) type Pages<T, const F: usize> = SmallVec<[Page<T>; F]>;
+pub(super) type Pages<T, const F: usize> = SmallVec<Page<T>, F>;
 
 /// The children of one inner node, which are all of one kind.
 #[derive(Clone, Debug)]
@@ -251,10 +251,10 @@ impl<const L: usize, const F: usize> Child for Inner<L, F> {
         self.index.counts.move_back_to(k, &mut to.index.counts);
         match (&mut self.children, &mut to.children) {
             (Children::Leaves(children), Children::Leaves(to)) => {
-                to.insert_many(0, children.drain(from..));
+                to.splice(..0, children.drain(from..));
             }
             (Children::Inners(children), Children::Inners(to)) => {
-                to.insert_many(0, children.drain(from..));
+                to.splice(..0, children.drain(from..));
             }
             _ => unreachable!("nodes of one level have children of one kind"),
         }

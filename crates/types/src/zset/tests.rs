@@ -309,7 +309,7 @@ proptest! {
             let inside: Vec<_> =
                 members.iter().filter(|m| range.contains(m)).map(|m| (1.0, m.clone())).collect();
             let span = set.view().lex_span(&range);
-            prop_assert_eq!(owned(set.view().iter_span(span, Order::Ascending)), inside.clone());
+            prop_assert_eq!(owned(set.view().iter_span(span, Order::Ascending)), &inside[..]);
             let mut copy = Zset::from_sorted(set.view().iter(), 0, &limits);
             prop_assert_eq!(copy.remove_by_lex(&range), inside.len());
             prop_assert_eq!(copy.len(), members.len() - inside.len());

@@ -24,7 +24,6 @@
 //! of a type. `cargo test` reads the reference's replies from `transcripts/`. Lines with `==>` pin a
 //! reply. `ochre_testkit::tier` says what a test does that needs a real peer.
 #![forbid(unsafe_code)]
-#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 /// Runs the rest of the test on simulated time: see `ochre_testkit::simulation`.
 macro_rules! simulate {

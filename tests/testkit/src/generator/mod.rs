@@ -339,7 +339,7 @@ fn ask<A: AsRef<[u8]>>(connection: &mut dyn Connection, words: &[A]) -> Value {
 
 /// The value of `name` in a flat list of names and values.
 fn field<'a>(pairs: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = pairs.items()?.chunks_exact(2);
+    let mut pairs = pairs.items()?.as_chunks::<2>().0.iter();
     pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
 }
 

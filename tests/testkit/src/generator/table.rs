@@ -59,12 +59,12 @@ pub(crate) trait Walker<'a> {
 pub fn rows(connection: &mut dyn Connection, is_wanted: fn(&str, &str) -> bool) -> Vec<Row> {
     let docs = ask(connection, &["COMMAND", "DOCS"]);
     let mut rows = Vec::new();
-    let mut open = Vec::from_iter(items(Some(&docs)).chunks_exact(2));
+    let mut open = Vec::from_iter(items(Some(&docs)).as_chunks::<2>().0);
     while let Some(pair) = open.pop() {
         let name = text(pair.first());
         let group = text(field(&pair[1], "group"));
         let subcommands = items(field(&pair[1], "subcommands"));
-        open.extend(subcommands.chunks_exact(2));
+        open.extend(subcommands.as_chunks::<2>().0);
         if !subcommands.is_empty() || !is_wanted(name, group) {
             continue;
         }

@@ -210,7 +210,9 @@ fn numbers_of(answer: &Value, metric: &str) -> Option<Vec<(u16, u64)>> {
         let [slot, numbers] = entry.items()? else { return None };
         let pair = numbers
             .items()?
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .find(|pair| pair[0].bytes() == Some(metric.as_bytes()))?;
         let slot = u16::try_from(slot.integer()?).ok().filter(|slot| usize::from(*slot) < SLOTS)?;
         Some((slot, pair[1].integer()?.try_into().ok()?))

@@ -334,7 +334,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     let mut is_silent = false;
     let mut acknowledged = None;
     let mut synced = None;
-    for pair in args[1..].chunks_exact(2) {
+    for pair in args[1..].as_chunks::<2>().0 {
         let word = pair[0];
         let value = pair[1];
         let number = parse_i64(value).and_then(|n| u64::try_from(n).ok());

@@ -160,7 +160,7 @@ impl Scanner {
             self.at = self.parse(input)?;
             record.commands += 1;
 
-            let args: SmallVec<[&[u8]; 8]> = self.args.iter().map(|arg| arg.of(input)).collect();
+            let args: SmallVec<&[u8], 8> = self.args.iter().map(|arg| arg.of(input)).collect();
             let row = self.registry.resolve(&args).filter(|row| row.spec.accepts(args.len()));
             fits_lane &= row.is_some_and(|row| self.add_command(&mut record, row, &args));
             fits_lane &= self.at - start <= WINDOW_BYTES;

@@ -38,7 +38,7 @@ struct ShaHasher(u64);
 
 impl Hasher for ShaHasher {
     fn write(&mut self, bytes: &[u8]) {
-        for word in bytes.chunks_exact(8) {
+        for word in bytes.as_chunks::<8>().0 {
             let word = word.iter().fold(0u64, |n, &byte| n << 8 | u64::from(byte));
             self.0 = (self.0 ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
         }

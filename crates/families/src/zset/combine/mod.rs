@@ -227,7 +227,7 @@ enum Syntax {
 /// The options that follow the keys.
 struct Options {
     /// One weight per input; empty without WEIGHTS.
-    weights: SmallVec<[f64; 8]>,
+    weights: SmallVec<f64, 8>,
     aggregate: Aggregate,
     scores: Scores,
     limit: usize,
@@ -265,7 +265,7 @@ impl Options {
     }
 }
 
-fn weights(texts: &[&[u8]]) -> Result<SmallVec<[f64; 8]>> {
+fn weights(texts: &[&[u8]]) -> Result<SmallVec<f64, 8>> {
     const NOT_A_WEIGHT: ReplyError = ReplyError::fixed("ERR weight value is not a float");
     texts.iter().map(|text| float(text).map_err(|_| NOT_A_WEIGHT)).collect()
 }
@@ -338,8 +338,8 @@ fn sources<'d>(
     names: &[&[u8]],
     options: &Options,
     operation: Operation,
-) -> SmallVec<[Source<'d>; 8]> {
-    let mut sources: SmallVec<[Source<'d>; 8]> = (0..)
+) -> SmallVec<Source<'d>, 8> {
+    let mut sources: SmallVec<Source<'d>, 8> = (0..)
         .zip(names)
         .map(|(at, name)| {
             // Other types were refused when the inputs were looked up.

@@ -119,7 +119,7 @@ fn format_time(args: &[Value]) -> Option<Value> {
     if format.len() > FORMAT_MAX {
         return None;
     }
-    strtime::format(&*format, &time(&args[0])?.to_zoned(jiff::tz::TimeZone::UTC))
+    strtime::format(&*format, &time(&args[0])?.to_zoned_datetime(jiff::tz::TimeZone::UTC))
         .ok()
         .map(Value::text)
 }

@@ -20,7 +20,7 @@ use crate::schema::FieldMask;
 const FEW_CHILDREN: usize = 8;
 
 /// Ascending word numbers.
-pub(super) type Positions = SmallVec<[u32; 12]>;
+pub(super) type Positions = SmallVec<u32, 12>;
 
 /// The clock of FT.PROFILE.
 pub(crate) struct Timer<'a> {
@@ -275,7 +275,7 @@ fn fits(children: &[Matcher<'_>], window: Window) -> bool {
 
     let lists = children.iter().filter_map(Matcher::positions);
     let lists =
-        SmallVec::<[_; 4]>::from_iter(lists.take_while(|list| token::should_continue(list.len())));
+        SmallVec::<_, 4>::from_iter(lists.take_while(|list| token::should_continue(list.len())));
     let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
     let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
 

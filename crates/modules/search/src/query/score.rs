@@ -287,7 +287,7 @@ fn slop(root: &Matcher<'_>) -> u32 {
     if count <= 1 {
         return 1;
     }
-    let mut lists = smallvec::SmallVec::<[Positions; 4]>::new();
+    let mut lists = smallvec::SmallVec::<Positions, 4>::new();
     root.each_matching(|child| lists.extend(child.positions()));
     let least = |a: &[u32], b: &[u32]| {
         let around =

@@ -46,7 +46,7 @@ fn vector(args: &mut Cursor<'_>) -> Result<Vec<f32>> {
         if !fits {
             return Err(BAD_VECTOR);
         }
-        return Ok(blob.chunks_exact(4).map(f32::read).collect());
+        return Ok(blob.as_chunks::<4>().0.iter().map(|bytes| f32::read(bytes)).collect());
     }
     if !args.take("values") {
         return Err(BAD_VECTOR);

@@ -158,7 +158,10 @@ fn projection(next: NextPart<'_>, dim: usize) -> Result<Projection, Corrupt> {
     let input_dim = dimension(next)?;
     let matrix = next()?.string()?;
     require(matrix.len() as u64 == dim as u64 * input_dim as u64 * 4)?;
-    Ok(Projection { input_dim, matrix: matrix.chunks_exact(4).map(f32::read).collect() })
+    Ok(Projection {
+        input_dim,
+        matrix: matrix.as_chunks::<4>().0.iter().map(|bytes| f32::read(bytes)).collect(),
+    })
 }
 
 /// The integers that follow an element's vector in the saved form.

@@ -301,7 +301,7 @@ impl Scanner<'_> {
             }
             b"mset" => {
                 let pairs: Vec<&[u8]> = args.collect();
-                for pair in pairs.chunks_exact(2) {
+                for pair in pairs.as_chunks::<2>().0 {
                     self.model.add(self.db, pair[0], (pair[0].len() + pair[1].len()) as u64);
                 }
             }

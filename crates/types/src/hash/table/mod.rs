@@ -388,7 +388,7 @@ impl HashTable {
         let old_size = block.size;
         let old_expiry = block.expiry;
         // The value is copied, because the rewrite overwrites or frees its block.
-        let value: SmallVec<[u8; 256]> = SmallVec::from_slice(block.value);
+        let value: SmallVec<u8, 256> = SmallVec::from(block.value);
         self.rewrite(slot, old_size, name, &value, expiry, block.form);
         self.note_expiry(slot, old_expiry, expiry);
         true
@@ -457,7 +457,7 @@ impl HashTable {
 
     /// Collects up to `most` expired fields of a segment, and recomputes its deadline bound from
     /// the rest.
-    fn due_in(&mut self, segment: usize, now_ms: u64, most: usize) -> SmallVec<[u32; 32]> {
+    fn due_in(&mut self, segment: usize, now_ms: u64, most: usize) -> SmallVec<u32, 32> {
         let mut due = SmallVec::new();
         let mut earliest = u64::MAX;
         for value in self.table.segment_values(segment) {
@@ -497,8 +497,7 @@ impl HashTable {
     #[inline]
     fn keep_at(&mut self, slot: EntryRef) {
         if self.capture.is_on() {
-            let name: SmallVec<[u8; 256]> =
-                SmallVec::from_slice(self.block(self.table.value(slot)).name);
+            let name: SmallVec<u8, 256> = SmallVec::from(self.block(self.table.value(slot)).name);
             self.keep_for_capture(hash(&name), &name);
         }
     }

@@ -199,7 +199,7 @@ pub(crate) fn run(
     call: &Call<'_>,
 ) -> std::result::Result<(), Retry> {
     let engine = cx.engine;
-    let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
+    let keys: SmallVec<Key<'_>, 8> = call.keys.iter().map(|name| Key::new(name)).collect();
     let proof_error = call.mode.proof.check(call.args, &lookup(engine)).err();
     let scope = if proof_error.is_none() {
         Scope::of(&keys, !call.script.is_read_only())

@@ -129,6 +129,7 @@ impl Setup {
     pub(crate) fn client_config(&self, own: Option<&Identity>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but builds fast")]
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()

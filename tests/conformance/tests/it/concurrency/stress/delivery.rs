@@ -162,7 +162,7 @@ fn consume_entries(round: &Round, c: &mut Connection, options: &str) -> Outcome<
     // The stream's name is followed by the ID, field and value of each entry.
     let words = texts(&accept(&command, reply)?);
     let mut ids = Vec::new();
-    for entry in words.get(1..).unwrap_or_default().chunks_exact(3) {
+    for entry in words.get(1..).unwrap_or_default().as_chunks::<3>().0 {
         round.delivery.stream.consumed(&[number(&entry[2])?]);
         ids.push(entry[0].clone());
     }
