@@ -14,7 +14,7 @@ jobs:
         stage: [compatibility, redis-suite, valkey-suite, clients, simulation, faults, soundness, platforms, performance, audit, packaging]
     runs-on: ubuntu-latest
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Some stages create network namespaces and containers.
       options: --privileged --init
     timeout-minutes: 180
@@ -25,12 +25,24 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y python3-pip
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - run: rustup toolchain install nightly --profile minimal
       - run: cargo xtask ci ${{ matrix.stage }}

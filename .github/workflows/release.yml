@@ -30,7 +30,7 @@ jobs:
           - { platform: amd64, runner: ubuntu-24.04 }
           - { platform: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5

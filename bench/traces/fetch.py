@@ -89,7 +89,7 @@ clock = Path(__file__).resolve().with_name("clock.c")
 os.makedirs(sys.argv[1], exist_ok=True)
 os.chdir(sys.argv[1])
 
-subprocess.check_call(["cc", "-O2", "-shared", "-fPIC", clock, "-o", "clock.so"])
+subprocess.check_call(["cc", "-std=gnu23", "-O2", "-shared", "-fPIC", clock, "-o", "clock.so"])
 for result, fetch in {"twitter.trace": twitter, "orm-busy.trace": caffeine, "documents.json": values}.items():
     if not os.path.exists(result):
         fetch()

@@ -89,7 +89,7 @@ type SampleRow = [
 
 // The following maps are only read through `plain`, so they have the types of its result.
 
-type SlowEntry = Origin & Record<'time' | 'usec' | 'waited-usec' | 'reply-bytes' | 'db', number>;
+type SlowEntry = Caller & Record<'time' | 'usec' | 'waited-usec' | 'reply-bytes' | 'db', number>;
 type SlowCall = SlowEntry & { words: Bulk[] };
 type ConsumerGroup = { name: string; consumers: number; pending: number; lag: number | null };
 type Consumer = { name: string; pending: number; idle: number };

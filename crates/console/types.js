@@ -35,8 +35,8 @@
  * @property {Fields} info
  */
 
-/** @typedef {{ user?: string, addr?: string, name?: string }} Origin The client that caused something. */
-/** @typedef {Origin & { id: number, time: number, kind: string, text: Phrase }} ServerEvent */
+/** @typedef {{ user?: string, addr?: string, name?: string }} Caller The client that caused something. */
+/** @typedef {Caller & { id: number, time: number, kind: string, text: Phrase }} ServerEvent */
 /** @typedef {{ rule: string, severity: string, title: Phrase, detail: Phrase, link: string }} Finding */
 /**
  * @typedef {object} DeletionFacts
@@ -48,7 +48,7 @@
  * @property {Phrase} text
  * @property {?RecoveryJob} [job] The last preview or recovery.
  */
-/** @typedef {DeletionFacts & Origin & Record<'time' | 'as-of' | 'held-until', number>} Deletion A row of RECOVER LIST. */
+/** @typedef {DeletionFacts & Caller & Record<'time' | 'as-of' | 'held-until', number>} Deletion A row of RECOVER LIST. */
 
 /** @typedef {'commands' | 'writes' | 'hits' | 'misses' | 'netIn' | 'netOut' | 'evicted' | 'errors'} Counter */
 /**

@@ -1,7 +1,7 @@
 //! Installs what the tests need, by package name. Prints nothing if everything is present.
 //!
-//! `cargo test` needs nothing, and the rest of the first tier only Debian's packages. The second tier's
-//! peers and tools go into `PEERS_DIR`, by default `~/.cache/peers`: each into a directory of its own,
+//! `cargo test` needs nothing, and the rest of the first tier only Python, Node.js and Debian's packages.
+//! The second tier's peers and tools go into `PEERS_DIR`, by default `~/.cache/peers`: each into a directory of its own,
 //! with a link in `bin`.
 
 use std::fs;
@@ -15,13 +15,7 @@ use crate::debian::Apt;
 use crate::output_of;
 
 /// Programs that the first tier runs, with the Debian packages that provide them.
-const FIRST_TIER: &[(&str, &str)] = &[
-    ("python3", "python3"),
-    ("node", "nodejs"),
-    ("npm", "npm"),
-    ("tmux", "tmux"),
-    ("chromium", "chromium"),
-];
+const FIRST_TIER: &[(&str, &str)] = &[("tmux", "tmux"), ("chromium", "chromium")];
 
 /// Programs that only the second tier runs, with their Debian packages.
 const SECOND_TIER: &[(&str, &str)] = &[
@@ -33,11 +27,8 @@ const SECOND_TIER: &[(&str, &str)] = &[
     ("promtool", "prometheus"),
     ("spin", "spin"),
     ("valgrind", "valgrind"),
-    ("go", "golang-go"),
     ("ip", "iproute2"),
     ("haproxy", "haproxy"),
-    ("mvn", "maven"),
-    ("javac", "default-jdk-headless"),
     ("sidekiq", "ruby-sidekiq"),
     ("php", "php-cli"),
 ];
@@ -58,16 +49,22 @@ const DEBIAN_PEERS: &[(&str, &str, &str)] =
 
 /// Installs what the first tier needs.
 pub(crate) fn first_tier() -> Result<()> {
-    let mut missing = missing_packages(FIRST_TIER);
-    if output_of(Command::new("python3").args(["-c", "import venv, ensurepip"])).is_err() {
-        missing.push("python3-venv");
+    languages(&["python3", "node", "npm"])?;
+    debian_packages(&missing_packages(FIRST_TIER))
+}
+
+/// Checks that these programs are there. They are not installed, because Debian's are too old.
+fn languages(programs: &[&str]) -> Result<()> {
+    for program in programs {
+        ensure!(in_path(program).is_some(), "install {program}: CONTRIBUTING.md has the version");
     }
-    debian_packages(&missing)
+    Ok(())
 }
 
 /// Installs what both tiers need.
 pub(crate) fn both_tiers() -> Result<()> {
     first_tier()?;
+    languages(&["go", "javac", "mvn"])?;
 
     let mut missing = missing_packages(SECOND_TIER);
     if output_of(Command::new("php").args(["--ri", "redis"])).is_err() {
@@ -87,8 +84,6 @@ pub(crate) fn both_tiers() -> Result<()> {
     }
     conda_program("actionlint", "actionlint")?;
     conda_program("cargo-deny", "cargo-deny")?;
-    // Debian's Go is too old for go-redis.
-    conda_package("go-nocgo=1.26", [("go126".to_owned(), "go".to_owned())])?;
     for (prefix, family, release) in DEBIAN_PEERS {
         debian_peer(prefix, family, release)?;
     }

@@ -150,7 +150,7 @@ export const heading = (tag, title, note, ...tools) =>
  */
 export const notice = (title, ...rest) => h('div', { class: 'state' }, h('p', {}, h('b', {}, title)), rest);
 
-/** @param {Origin} origin */
+/** @param {Caller} origin */
 export const by = ({ user, addr, name }) => (addr ? [name, user, addr].filter(Boolean).join(', ') : '');
 
 /**

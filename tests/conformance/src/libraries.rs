@@ -3,13 +3,10 @@
 //! The libraries are pinned in `clients/`, where relative paths of scripts lead, too. They are
 //! installed once under `target/clients` by pip and npm (and so is the S3 server that backups are
 //! tested against). Maven and Go keep their own caches. A missing registry or language fails the test.
-#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-use ochre_testkit::server::peer_binary;
 
 /// The directory of the client programs.
 pub fn scripts() -> PathBuf {
@@ -98,13 +95,9 @@ fn node_packages() -> PathBuf {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(scripts().join(file), dir.join(file)).unwrap();
         }
-        // The lock file pins the versions. `npm ci` would fail because optional native packages are
-        // omitted.
+        // The lock file pins the versions. TypeScript's compiler is an optional package for each platform.
         let options = ["--silent", "--no-audit", "--no-fund", "--ignore-scripts"];
-        run(Command::new("npm")
-            .args(["install", "--omit=optional"])
-            .args(options)
-            .current_dir(&dir));
+        run(Command::new("npm").arg("install").args(options).current_dir(&dir));
     });
     dir
 }
@@ -165,13 +158,10 @@ pub fn java_with(file: &str, ports: &[u16]) {
     run(java(&[file]).args(ports.iter().map(u16::to_string)));
 }
 
-/// The link to a Go that is as new as the clients demand.
-const GO: &str = "go126";
-
 /// The command that runs `go` in the module `clients/go`.
 fn go() -> Command {
-    let mut go = Command::new(peer_binary(GO).unwrap());
-    go.current_dir(scripts().join("go")).env("CGO_ENABLED", "0").env_remove("GOROOT");
+    let mut go = Command::new("go");
+    go.current_dir(scripts().join("go")).env("CGO_ENABLED", "0");
     go
 }
 

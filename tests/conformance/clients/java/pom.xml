@@ -4,13 +4,14 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>ochre</groupId>
   <artifactId>ochre-clients</artifactId>
   <version>0</version>
   <properties>
+    <java.version>25</java.version>
     <jedis.version>8.0.2</jedis.version>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
   </properties>
@@ -26,7 +27,7 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>4.8.0</version>
+      <version>4.9.0</version>
     </dependency>
     <dependency>
       <!-- Lettuce needs this for the TCP user timeout. On ARM, the classifier is linux-aarch_64. -->
