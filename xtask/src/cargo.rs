@@ -107,15 +107,22 @@ pub(crate) fn forget_packaged_crates() -> Result<()> {
             }
         }
     }
-    for list in entries(target_dir().join("debug/deps")) {
-        let list = list?;
-        let name = name_of(&list);
-        if let Some(stem) = name.strip_suffix(".d").filter(|it| it.starts_with("ochre_"))
-            && std::fs::read_to_string(&list)?.contains("/registry/src/-")
-        {
-            let library = list.with_file_name(format!("lib{stem}.rlib"));
-            if library.exists() {
-                std::fs::remove_file(library)?;
+
+    // Each build of a crate has a directory `PACKAGE/HASH`, with the list of its sources in `out`.
+    for package in entries(target_dir().join("debug/build")) {
+        let package = package?;
+        if !name_of(&package).starts_with("ochre-") {
+            continue;
+        }
+        for build in entries(package) {
+            let build = build?;
+            for file in entries(build.join("out")).collect::<Result<Vec<_>>>()? {
+                if name_of(&file).ends_with(".d")
+                    && std::fs::read_to_string(&file)?.contains("/registry/src/-")
+                {
+                    std::fs::remove_dir_all(&build)?;
+                    break;
+                }
             }
         }
     }

@@ -10,8 +10,8 @@
 //! `--port 0 --tls-port {port} --unixsocket ..` makes a server without a plain TCP port.
 //!
 //! Ochre's binary comes from `OCHRE_SERVER`, else `ochre-server` in the cargo profile directory
-//! that the running test is in (`target/debug/deps/it-*` looks in `target/debug`). A binary older
-//! than its sources is refused. Redis and Valkey come from `PEERS_DIR`, else
+//! that the running test is in (a test below `target/debug/build` looks in `target/debug`). A binary
+//! older than its sources is refused. Redis and Valkey come from `PEERS_DIR`, else
 //! `$HOME/.cache/peers/bin`, else `PATH`.
 //!
 //! Failure: a free port may be taken by another process before the server binds it; the start is
@@ -121,7 +121,8 @@ fn ochre_binary() -> Option<PathBuf> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = FOUND.get_or_init(|| {
         let exe = std::env::current_exe().ok()?;
-        let dirs = exe.ancestors().skip(1).take(3);
+        // The deepest programs are tests, in `PROFILE/build/PACKAGE/HASH/out`.
+        let dirs = exe.ancestors().skip(1).take(5);
         let binary = dirs.map(|dir| dir.join("ochre-server")).find(|path| path.is_file())?;
         let newer = newer_source(&binary);
         assert!(

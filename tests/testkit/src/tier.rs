@@ -29,9 +29,9 @@ pub fn is_second() -> bool {
 pub(crate) fn check_use_of(peer: &str) {
     assert!(!ochre_os::simulation::is_on(), "a simulated test cannot use {peer}");
 
-    // The benchmarks use this crate too. Cargo keeps only test programs in `deps`.
+    // The benchmarks use this crate too. Cargo runs only test programs from a directory `out`.
     let program = std::env::current_exe().unwrap_or_default();
-    let is_test = program.parent().is_some_and(|dir| dir.ends_with("deps"));
+    let is_test = program.parent().is_some_and(|dir| dir.ends_with("out"));
     let runs_ignored = std::env::args().any(|it| it == "--ignored" || it == "--include-ignored");
     assert!(
         !is_test || runs_ignored || is_second(),
