@@ -22,6 +22,7 @@ use ::tikv_jemalloc_sys as sys;
 use ochre_base::memory::{self, occupied};
 use ochre_engine::host::MemoryFacts;
 use ochre_types::defrag::{Allocation, Heap};
+use tikv_jemalloc_ctl::raw::name_to_mib;
 use tikv_jemallocator::Jemalloc;
 
 /// A slab is sparse when at least one region in this many is free.
@@ -137,22 +138,19 @@ pub(crate) fn without_thread_cache<R>(work: impl FnOnce() -> R) -> R {
 /// The utilization of jemalloc's slabs. A value exists only if jemalloc is the global allocator.
 #[derive(Debug)]
 pub(crate) struct Slabs {
-    /// The numeric name of `experimental.utilization.query`.
+    /// The numeric name of `experimental.utilization.batch_query`.
     query: [usize; 3],
     /// The numeric name of `arenas.lookup`.
     lookup: [usize; 2],
 }
 
-/// The result of `experimental.utilization.query`.
+/// The result of `experimental.utilization.batch_query` for one allocation.
 #[derive(Default)]
 #[repr(C)]
 struct Utilization {
-    /// Address of the slab that serves the next allocation of this size.
-    current_slab: usize,
     free_regions: usize,
     regions: usize,
     slab_bytes: usize,
-    of_all_slabs: [usize; 2],
 }
 
 impl Slabs {
@@ -163,11 +161,13 @@ impl Slabs {
         if !crate::process::instance::owns_process() || !IS_GLOBAL.load(Ordering::Relaxed) {
             return None;
         }
-        let mut query = [0; 3];
-        tikv_jemalloc_ctl::raw::name_to_mib(b"experimental.utilization.query\0", &mut query)
-            .ok()?;
-        let mut lookup = [0; 2];
-        tikv_jemalloc_ctl::raw::name_to_mib(b"arenas.lookup\0", &mut lookup).ok()?;
+
+        // jemalloc is built in, so only a new version of it can lack a control. Then no test may pass,
+        // because otherwise defragmentation and the bound on resident memory would be off in silence.
+        let (mut query, mut lookup) = ([0; 3], [0; 2]);
+        name_to_mib(b"experimental.utilization.batch_query\0", &mut query)
+            .and_then(|()| name_to_mib(b"arenas.lookup\0", &mut lookup))
+            .expect("jemalloc has the controls for defragmentation");
         Some(Self { query, lookup })
     }
 
@@ -196,9 +196,9 @@ impl Slabs {
 impl Heap for Slabs {
     fn should_move(&self, allocation: Allocation<'_>) -> bool {
         let Some(slab) = self.ask::<Utilization>(&self.query, &allocation) else { return false };
-        let offset = allocation.as_ptr().addr().wrapping_sub(slab.current_slab);
-        let is_current = offset < slab.slab_bytes;
-        if is_current || slab.free_regions * SPARSE < slab.regions {
+        // jemalloc does not tell which slab serves the next allocation. A move out of that one stays
+        // in it, which gains nothing but does no harm.
+        if slab.free_regions * SPARSE < slab.regions {
             return false;
         }
         let arena = self.ask::<c_uint>(&self.lookup, &allocation);
