@@ -56,8 +56,10 @@ pub fn python_programs(name: &str, requirements: &str) -> PathBuf {
     install_once(&dir, &pinned, || {
         run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("venv")));
         let pip = dir.join("venv/bin/pip");
+        // langchain-redis says that it needs a Python below 3.14, but its tests here pass with that one.
         run(Command::new(pip)
-            .args(["install", "--quiet", "--disable-pip-version-check", "-r"])
+            .args(["install", "--quiet", "--disable-pip-version-check"])
+            .args(["--ignore-requires-python", "-r"])
             .arg(&pinned));
     });
     dir.join("venv/bin")
