@@ -162,12 +162,15 @@ impl Slabs {
             return None;
         }
 
-        // jemalloc is built in, so only a new version of it can lack a control. Then no test may pass,
+        // jemalloc is built in, so only an upgrade of it can remove a control. That stops the start,
         // because otherwise defragmentation and the bound on resident memory would be off in silence.
-        let (mut query, mut lookup) = ([0; 3], [0; 2]);
+        let mut query = [0; 3];
         name_to_mib(b"experimental.utilization.batch_query\0", &mut query)
-            .and_then(|()| name_to_mib(b"arenas.lookup\0", &mut lookup))
-            .expect("jemalloc has the controls for defragmentation");
+            .expect("jemalloc reports the utilization of slabs");
+
+        let mut lookup = [0; 2];
+        name_to_mib(b"arenas.lookup\0", &mut lookup).expect("jemalloc finds an address' arena");
+
         Some(Self { query, lookup })
     }
 
