@@ -41,9 +41,18 @@ def ochre(directory, server, cli):
     for name in ("ochre-entrypoint", "ochre-sentinel"):
         (root / "usr/local/bin" / name).symlink_to("ochre-server")
 
-    for file in [*re.findall(r"(/\S+) \(", run("ldd", server)), "/etc/ssl/certs/ca-certificates.crt"]:
-        (root / file[1:]).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(file, root / file[1:])
+    # The image has no cache of library paths, so a library such as a newer GCC's must be in a default directory.
+    needed = run("ldd", server)
+    files = {f"/lib/{name}": path for name, path in re.findall(r"(\S+) => (/\S+) \(", needed)}
+    loader = re.search(r"^\s*(/\S+) ", needed, re.MULTILINE)[1]
+    files |= {path: path for path in (loader, "/etc/ssl/certs/ca-certificates.crt")}
+    for place, path in files.items():
+        (root / place[1:]).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, root / place[1:])
+
+    # Otherwise a missing library would show only after minutes, as pods that never get ready.
+    for name in ("ochre-server", "ochre-cli"):
+        run("chroot", root, f"/usr/local/bin/{name}", "--version")
 
     lines = dict(line.split(" ", 1) for line in CONTAINERFILE.read_text().splitlines())
     settings = {"User": lines["USER"], "Env": lines["ENV"].split(), "WorkingDir": lines["WORKDIR"]}
