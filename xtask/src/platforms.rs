@@ -32,7 +32,7 @@ pub(crate) fn cross(target: &str, words: &str) -> Command {
     command.env("OCHRE_TEST_EMULATOR", EMULATOR);
 
     // With these checks, the nightly `Vec::resize` writes one byte at a time. A test that fills
-    // many large buffers then takes ten minutes under the emulator. The other builds keep the checks.
+    // many large buffers then takes minutes under the emulator. The other builds keep the checks.
     command.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS", "-Zub-checks=no");
     command
 }
