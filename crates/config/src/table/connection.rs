@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Directive] = &[
         number(0, 65535),
         "0",
         "TCP port on which clients reach the primary, also through a replica; 0 disables it. See \
-         docs/primary-port.md.",
+         docs/group.md.",
     )
     .actions(&["check-primary-port", "open-files", "listen"]),
     row(

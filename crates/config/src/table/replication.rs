@@ -126,7 +126,7 @@ pub(super) const ROWS: &[Directive] = &[
         number(0, 65535),
         "0",
         "TCP port on which a node of `group-peers` answers clients that are configured for Sentinel; 0 \
-         disables it. See docs/sentinel-port.md.",
+         disables it. See docs/group.md.",
     )
     .actions(&["check-sentinel-port", "open-files", "sentinel-port"]),
     row("sentinel-port-password", Kind::Text, "", "Password of `sentinel-port`; empty for none.")
