@@ -3,9 +3,13 @@
 //! `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-config --test documentation` regenerates it.
 
 use ochre_config::directive::{Directive, Kind, Status};
+use ochre_config::parse::{Files, load};
 use ochre_config::table::{RETIRED, TABLE};
+use ochre_config::{Config, Environment};
+use std::ffi::OsString;
 use std::fmt::Write;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 const HEAD: &str = "\
 # Configuration
@@ -57,6 +61,30 @@ fn the_annotated_configuration_is_up_to_date() {
     compare("packaging/ochre.conf", annotated());
 }
 
+#[test]
+fn each_sample_line_loads_without_its_comment_sign() {
+    struct NoFiles;
+    impl Files for NoFiles {
+        fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+
+        fn list(&self, _: &Path) -> io::Result<Vec<OsString>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+    }
+
+    let file = annotated();
+    let samples = file.split("\n\n").skip(1).filter_map(|it| it.lines().last()?.strip_prefix("# "));
+    let samples = Vec::from_iter(samples.filter(|line| !line.starts_with(BY_MACHINE)));
+    assert!(samples.len() > 100);
+
+    for line in samples {
+        let mut config = Config::new(&Environment { cores: 4, dir: PathBuf::from("/") });
+        assert!(load(&mut config, line.as_bytes(), &NoFiles).is_ok(), "{line}");
+    }
+}
+
 /// A configuration file with every working directive as a comment, in the table's order.
 fn annotated() -> String {
     let mut out = "\
@@ -70,6 +98,7 @@ fn annotated() -> String {
         let default = match row.default {
             _ if row.name == BY_MACHINE => "<the number of cores>",
             "" => "\"\"",
+            text if matches!(row.kind, Kind::TitleTemplate) => &format!("\"{text}\""),
             default => default,
         };
         let doc = row.doc.replace('`', "");
