@@ -1,6 +1,6 @@
 # A cluster of three primaries and six replicas. Clients in this network begin at node-1:6379.
 # OCHRE_PASSWORD=replace-with-a-long-random-password docker compose -f cluster.yaml up
-# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
+# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/group.md.
 #
 # Once, after the first start: docker compose -f cluster.yaml run --rm create
 x-fsync: &fsync {source: "fsync-${OCHRE_SYNC:-0}", target: /fsync.conf}

@@ -1,6 +1,6 @@
 # A primary, two replicas and three sentinels. Clients in this network ask sentinel-1:26379 for "mymaster".
 # OCHRE_PASSWORD=replace-with-a-long-random-password docker compose -f sentinel.yaml up
-# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/sync.md.
+# With OCHRE_SYNC=1, a failover loses no acknowledged write: see docs/group.md.
 #
 # The files under `configs` are used at the first start only. Later, each volume has the current roles.
 x-fsync: &fsync {source: "fsync-${OCHRE_SYNC:-0}", target: /fsync.conf}

@@ -110,12 +110,8 @@ fn differences() -> String {
         });
     let text = std::fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
     let (_, lacking) = text.split_once("\n## What Redis 8.8 has").unwrap();
-
-    let text = std::fs::read_to_string(root().join("docs/newer-peers.md")).unwrap();
-    let (_, newer) = text.split_once("\n## How each part was checked").unwrap();
-    let newer = newer.replace("](", "](docs/").replace("\n## ", "\n### ");
-    let title = "[Redis 8.10, Redis 8.12 and Valkey 9.2](docs/newer-peers.md)";
-    format!("\n## What Redis 8.8 has{lacking}\n## {title}{newer}{}", sections.concat())
+    let lacking = lacking.replace("](", "](docs/");
+    format!("\n## What Redis 8.8 has{lacking}{}", sections.concat())
 }
 
 fn root() -> PathBuf {

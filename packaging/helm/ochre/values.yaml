@@ -32,7 +32,7 @@ maxmemory: 75%
 # Further directives for the servers.
 config: ""
 
-# The replicas that must have a write before its reply: see docs/sync.md. `group` has at least 1.
+# The replicas that must have a write before its reply: see docs/group.md. `group` has at least 1.
 # With 1, a failover loses no acknowledged write, and each primary needs two replicas. Fixed.
 minSyncReplicas: 0
 

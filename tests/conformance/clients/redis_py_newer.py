@@ -13,7 +13,7 @@ from redis_py_suite import SOURCE, download
 FILES = ["commands", "himport_integration", "timeseries", "search", "bloom"]
 WANTED = """bitrangeintarray sexpire spexpire spersist sttl saddex set_member_expiration bless zmove max_count max_size
     himport test_read exclude_empty query_label nrange nrevrange aliaslist collect sq8""".split()
-# docs/newer-peers.md lists these as missing.
+# docs/compatibility.md lists these as missing.
 MISSING = ["native_bitmap", "cms_cell_size"]
 
 

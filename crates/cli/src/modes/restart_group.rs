@@ -4,7 +4,7 @@
 //! data. If they are enough, they then bootstrap a new group.
 //!
 //! Failure: nothing changes before the operator agrees. After an error later on, the message names the
-//! step, and `docs/sync.md` has the remaining ones.
+//! step, and `docs/group.md` has the remaining ones.
 
 use std::time::Duration;
 

@@ -77,7 +77,7 @@ fn follow_page(page: &Path, ports: [u16; 2]) {
     }
 }
 
-/// Three machines with the first configuration file of a page. Each has its own ports on loopback.
+/// Three machines with a configuration file of a page. Each has its own ports on loopback.
 struct Machines {
     page: PathBuf,
     hosts: Vec<Host>,
@@ -92,9 +92,11 @@ struct Host {
 }
 
 impl Machines {
-    fn start(page: &str, names: &[&'static str]) -> Self {
+    /// Takes the page's first file that has `directive`.
+    fn start(page: &str, directive: &str, names: &[&'static str]) -> Self {
         let page = docs().join(page);
-        let file = blocks(&page, "text").remove(0).replace(PASSWORD, "sesame");
+        let file = blocks(&page, "text").into_iter().find(|it| it.contains(directive));
+        let file = file.unwrap().replace(PASSWORD, "sesame");
         let ports = [(); 3].map(|()| Vec::from_iter(names.iter().map(|it| (*it, free_port()))));
         let peers = Vec::from_iter(ports.iter().map(|it| format!("127.0.0.1:{}", it[0].1)));
 
@@ -148,7 +150,7 @@ impl Machines {
 #[ignore = "slow: cargo xtask ci slow"]
 fn a_group_starts_fails_over_and_is_founded_again_as_its_page_shows() {
     for page in ["group.md", "zh-CN/group.md"] {
-        let mut machines = Machines::start(page, &["6380", "6379"]);
+        let mut machines = Machines::start(page, "group-peers", &["6380", "6379"]);
         machines.name_leader(0);
         machines.follow(0);
 
@@ -169,15 +171,15 @@ fn a_group_starts_fails_over_and_is_founded_again_as_its_page_shows() {
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn the_ports_for_one_address_and_for_sentinel_clients_work_as_their_pages_show() {
-    for dir in ["", "zh-CN/"] {
-        let machines = Machines::start(&format!("{dir}primary-port.md"), &["6380", "6379"]);
+    for page in ["group.md", "zh-CN/group.md"] {
+        let mut machines = Machines::start(page, "sentinel-port", &["6379", "26379"]);
+        machines.name_leader(1);
+        machines.follow(3);
+
+        let machines = Machines::start(page, "sync-timeout", &["6380", "6379"]);
         let follow = format!("REPLICAOF 127.0.0.1 {}", machines.hosts[0].node.server.port());
         machines.hosts[1].node.server.client().ok(&follow);
-        machines.follow(0);
-
-        let mut machines = Machines::start(&format!("{dir}sentinel-port.md"), &["6379", "26379"]);
-        machines.name_leader(1);
-        machines.follow(0);
+        machines.follow(4);
     }
 }
 
@@ -226,12 +228,27 @@ fn the_books_commands_for_incidents_and_types_run() {
     let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
     let others = "start.md zh-CN/start.md if-you-know-redis.md zh-CN/if-you-know-redis.md \
         zh-CN/persistence.md zh-CN/expiry.md zh-CN/at-3am.md cache.md zh-CN/cache.md scripting.md \
-        newer-peers.md ../README.md ../README.zh-CN.md";
+        features.md ../README.md ../README.zh-CN.md";
     let functions = std::fs::read_to_string(docs().join("../crates/kit/ochre.lua")).unwrap();
     for page in pages.chain(others.split(' ').map(|name| docs().join(name))) {
         let server = Server::ochre(&["--appendonly", "yes"]);
         assert_eq!(server.client().cmd(&["FUNCTION", "LOAD", &functions]).error(), None);
         follow_page(&page, [server.port(); 2]);
+    }
+}
+
+#[test]
+fn the_books_restricted_user_reaches_only_its_own_keys() {
+    let files = blocks(&docs().join("passwords.md"), "text");
+    let rules = files[0].trim().strip_prefix("user ").unwrap();
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.ok(&format!("ACL SETUSER {rules}"));
+    client.ok("AUTH shop shop-secret");
+
+    client.ok("SET shop:cart 1");
+    for line in ["SET other 1", "FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "KEYS *", "CLIENT PAUSE 1"] {
+        assert!(client.shown(line).contains("NOPERM"), "{line}");
     }
 }
 

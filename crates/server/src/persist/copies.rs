@@ -8,7 +8,7 @@
 //!
 //! Captures run under a shard lock, so they must not block on a preempted thread. Each writer
 //! thread therefore has its own queue ("lane"), shared only with the snapshot thread, which drains
-//! it rarely and in bulk. The scan has a separate queue. A single shared queue caused frequent
+//! it rarely and in bulk. The scan has a separate queue. A single shared queue would cause frequent
 //! sleeps under shard locks.
 //!
 //! An entry is copied in its arena layout; a single-page collection is copied as if it were inline.

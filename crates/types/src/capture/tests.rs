@@ -537,7 +537,7 @@ fn a_stream_capture_ignores_later_writes() {
     }
 }
 
-/// Otherwise the shard stays locked while all groups are copied, and a replica falls behind (seed 281 of twin).
+/// Otherwise the shard stays locked while all groups are copied, and a replica falls behind.
 #[test]
 fn a_stream_capture_begins_without_touching_the_groups() {
     let mut stream = Stream::new();
