@@ -339,6 +339,9 @@ impl Worker {
         }
 
         self.calls_attributed = 0;
+        if self.source == Source::File {
+            self.forget_traffic();
+        }
         let mut stats = engine.stats(self.index);
         stats.total_commands += self.calls.len() as u64;
         stats.command_us += self.calls.iter().map(|(_, time_ns)| time_ns).sum::<u64>() / 1000;
@@ -378,6 +381,16 @@ impl Worker {
         drop(stats);
 
         self.work.observer.flush(&engine.shards.curve, counts.hits, counts.misses);
+    }
+
+    /// Drops the counts of commands that come from a file, because no client has sent them. Their
+    /// changes of the data still count.
+    #[cold]
+    fn forget_traffic(&mut self) {
+        self.calls.clear();
+        self.errors.clear();
+        (self.work.counts.hits, self.work.counts.misses) = (0, 0);
+        (self.parallel_scripts, self.exclusive_scripts) = (0, 0);
     }
 
     /// Counts the final `reply` of a blocking command in the error statistics if it is an error.

@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::session::WaitingCall;
 use crate::state::clients::ClientInfo;
 use crate::state::registry::Row;
-use crate::worker::FailedCall;
+use crate::worker::{FailedCall, Source};
 
 impl Context<'_> {
     /// Records a call that ran, with its time and the bytes of its reply.
@@ -24,14 +24,17 @@ impl Context<'_> {
         if time_ns >= runtime.notable_ns || request.max(replied) as u64 >= runtime.notable_bytes {
             self.consider_call(row, args, time_ns, replied);
         }
-        if self.engine.hotkeys.is_active() {
+        if self.engine.hotkeys.is_active() && self.worker.source != Source::File {
             hotkeys::note(self, row, args, time_ns, replied);
         }
     }
 
-    /// Passes a call to the latency monitor and the command logs.
+    /// Passes a call to the latency monitor and the command logs, unless it comes from a file.
     #[cold]
     fn consider_call(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
+        if self.worker.source == Source::File {
+            return;
+        }
         let threshold_ms = self.worker.runtime.settings.latency_monitor_threshold_ms;
         if threshold_ms > 0 && time_ns >= threshold_ms.saturating_mul(1_000_000) {
             self.note_latency(row, time_ns);

@@ -260,3 +260,23 @@ fn the_time_of_the_main_thread_is_that_of_one_event_loop() {
     });
     assert!(seconds("_main_thread") * 4.0 <= seconds(""));
 }
+
+#[test]
+fn the_replay_of_the_aof_is_neither_traffic_nor_slow() {
+    let dir = ochre_testkit::TempDir::new("replayed");
+    let path = dir.path().to_str().unwrap();
+    let options = ["--dir", path, "--appendonly", "yes", "--slowlog-log-slower-than", "0"];
+    let first = Server::ochre(&options);
+    let mut client = first.client();
+    for _ in 0..500 {
+        client.line("INCR counter");
+    }
+    drop(first);
+
+    let second = Server::ochre(&options);
+    let mut client = second.client();
+    ochre_testkit::raw::wait_until("it has loaded", || client.shown("GET counter") == "\"500\"");
+    assert_eq!(client.find_info("commandstats", "cmdstat_incr"), None);
+    assert!(client.stat("total_commands_processed") < 500);
+    assert!(!client.shown("SLOWLOG GET -1").contains("INCR"));
+}

@@ -157,7 +157,7 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
     }
     // Check that the files produced data and exercised the threads.
     assert!(digests.len() > seeds.count() * 2 / 3, "{} ends", digests.len());
-    assert!(engine.mailboxes().len() < 2 || engine.stats(1).total_commands > 1000);
+    assert!(engine.mailboxes().len() < 2 || engine.stats(1).dirty > 100);
 }
 
 #[test]
