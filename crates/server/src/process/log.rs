@@ -3,6 +3,9 @@
 //! Logging is rare (never per command), so a mutex and one write per line suffice. The file is
 //! reopened for each line, so log rotation may move or remove it at any time.
 //!
+//! A message is one line. It may quote a script, a client or another server, so its control characters
+//! are escaped. Only the report of a crash has several lines.
+//!
 //! An embedded server has a log of its own ([`crate::process::instance`]), which is silent unless `logfile` or syslog is set.
 //!
 //! Timestamps are in local time (`TZ`, else /etc/localtime, read once at the start). Failure: a
@@ -203,9 +206,25 @@ pub(crate) fn line(level: LogLevel, text: &str) {
         let is_heard = rules.file.is_some() || rules.syslog.is_some() || owns_process();
         let is_wanted = level as i64 >= rules.level as i64 && rules.level != LogLevel::Nothing;
         if is_heard && is_wanted {
+            // JSON has escapes of its own.
+            let is_json = rules.format == LogFormat::Json;
+            let text = if is_json { text } else { &one_line(text) };
             emit(&rules, log.writer.get(), level, text);
         }
     });
+}
+
+/// Escapes the characters that would end a line, or act on a terminal.
+fn one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() && character != '\t' || "\u{2028}\u{2029}".contains(character) {
+            line.extend(character.escape_default());
+        } else {
+            line.push(character);
+        }
+    }
+    line
 }
 
 fn emit(rules: &Rules, writer: Option<&Writer>, level: LogLevel, text: &str) {
@@ -224,7 +243,7 @@ fn emit(rules: &Rules, writer: Option<&Writer>, level: LogLevel, text: &str) {
     // A failure to write the log cannot be reported anywhere.
     drop(written);
     if let Some(syslog) = &rules.syslog {
-        syslog.send(level, &Stamp::of(unix_ms, &rules.zone), text);
+        syslog.send(level, &Stamp::of(unix_ms, &rules.zone), &one_line(text));
     }
 }
 

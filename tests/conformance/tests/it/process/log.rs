@@ -92,3 +92,12 @@ fn timestamps_are_in_local_time() {
     assert!(stamp.ends_with("+05:30"), "{stamp}");
     drop(fs::remove_dir_all(dir));
 }
+
+#[test]
+fn a_script_cannot_forge_a_line() {
+    let server = Server::ochre(&[]);
+    let script = r"redis.log(redis.LOG_WARNING, 'one\n1:M forged\r\27[2K 中文')";
+    server.client().cmd(&["EVAL", script, "0"]);
+    let log = server.log();
+    assert!(log.contains("# one\\n1:M forged\\r\\u{1b}[2K 中文\n"), "{log}");
+}
