@@ -28,4 +28,5 @@ pub mod slot_set;
 pub mod tls;
 pub mod token;
 pub mod trace;
+pub mod typed;
 pub mod word_lock;

@@ -82,7 +82,10 @@ pub trait Storage {
     /// rename.
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()>;
 
-    /// Reads a whole file.
+    /// Like [`Storage::rewrite_file`], whatever the file holds now.
+    fn replace_file(&self, path: &Path, text: &[u8]) -> io::Result<()>;
+
+    /// Reads the text of a whole file, by the rules of [`ochre_base::typed`].
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The reason why no snapshot could be written to the data directory, if save points ask for one.

@@ -6,9 +6,9 @@
 //! user bob on nopass resetchannels -@all role=readers
 //! ```
 //!
-//! Each line describes one user or role, in any order; words are separated by single spaces and are not quoted; empty
-//! lines are skipped. Loading is atomic, and reports all errors in one message. The user `default`
-//! always exists; a file that does not name it gives it all rights.
+//! Each line describes one user or role, in any order; words are separated by blanks and are not quoted; empty
+//! lines are skipped. Loading is atomic, and reports all errors in one message, which shows no password. The
+//! user `default` always exists; a file that does not name it gives it all rights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,6 +132,11 @@ impl Users {
         self.find(DEFAULT).cloned().unwrap_or_else(|| Arc::new(User::new(0, DEFAULT, context)))
     }
 
+    /// Whether a new connection acts as the user `default` without logging in.
+    pub fn is_open(&self) -> bool {
+        self.find(DEFAULT).is_some_and(|user| user.is_open())
+    }
+
     /// All users in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<User>> {
         self.by_name.values()
@@ -249,17 +254,10 @@ impl Users {
         let mut problems = Vec::new();
 
         // Roles go first, because a user may name one that follows.
-        let mut lines =
-            Vec::from_iter((1..).zip(text.split(|it| *it == b'\n').map(<[u8]>::trim_ascii)));
-        lines.sort_by_key(|(_, line)| !line.starts_with(b"role "));
+        let mut lines = Vec::from_iter(file_lines(text));
+        lines.sort_by_key(|(_, words)| words[0] != b"role");
 
-        for (number, line) in lines {
-            // Only Redis 8.8 has comments, but its files must load in every mode.
-            if line.is_empty() || line.starts_with(b"#") {
-                continue;
-            }
-
-            let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        for (number, words) in lines {
             if let [b"role", name, ref rules @ ..] = words[..] {
                 problems.extend(
                     users.read_role(name, rules, context).into_iter().map(|it| (number, it)),
@@ -341,10 +339,17 @@ impl Users {
             let [keyword, name, rules @ ..] = &words[..] else { continue };
             let keyword = String::from_utf8_lossy(keyword);
             let in_rule = |(rule, reason): (Vec<u8>, String)| {
-                let rule = String::from_utf8_lossy(&rule);
+                // Any other word may be a password, or a part of one.
+                let is_shown = rule == *name || rule.starts_with(b"+") || rule.starts_with(b"-");
+                let place = if is_shown {
+                    format!(" '{}'", String::from_utf8_lossy(&rule))
+                } else {
+                    let position = rules.iter().position(|word| *word == rule);
+                    position.map(|at| format!(", rule {}", at + 1)).unwrap_or_default()
+                };
                 LineError {
                     at,
-                    message: format!("Error in {keyword} declaration '{rule}': {reason}"),
+                    message: format!("Error in {keyword} declaration{place}: {reason}"),
                 }
             };
 
@@ -396,6 +401,32 @@ impl Users {
         self.put(user);
         Ok(())
     }
+}
+
+/// The number and the words of each line of an ACL file that declares something. A keyword is in lower case.
+fn file_lines(text: &[u8]) -> impl Iterator<Item = (usize, Vec<&[u8]>)> {
+    (1..).zip(text.split(|byte| *byte == b'\n')).filter_map(|(number, line)| {
+        let line = line.trim_ascii();
+        let words = line.split(|byte| matches!(byte, b' ' | b'\t'));
+        let mut words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+        // Only Redis 8.8 has comments, but its files must load in every mode.
+        let first = words.first_mut().filter(|word| !word.starts_with(b"#"))?;
+        for keyword in [b"user", b"role"] {
+            if first.eq_ignore_ascii_case(keyword) {
+                *first = keyword;
+            }
+        }
+        // ACL SAVE writes a user whose name is empty in this way.
+        if line.starts_with(b"user  ") && matches!(words[1], b"on" | b"off") {
+            words.insert(1, b"");
+        }
+        Some((number, words))
+    })
+}
+
+/// Whether an ACL file has a line for the user `default`.
+pub fn declares_default(text: &[u8]) -> bool {
+    file_lines(text).any(|(_, words)| matches!(words[..], [b"user", DEFAULT, ..]))
 }
 
 /// The result of a line of the configuration. An error has the wrong word, and the reason.

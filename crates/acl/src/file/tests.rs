@@ -40,7 +40,7 @@ fn an_invalid_file_is_refused_with_the_messages_of_redis() {
         ),
         ("# comment\nother", "f:2 should start with user keyword followed by the username. "),
         ("user", "f:1 should start with user keyword followed by the username. "),
-        ("user x\ty on", "'f:1: username 'x\ty' contains invalid characters. "),
+        ("user x\x0by on", "'f:1: username 'x\x0by' contains invalid characters. "),
         (
             "user x +@nosuch bad -none",
             "f:1: Error in applying operation '+@nosuch': Unknown command or category name in ACL. \
@@ -89,8 +89,8 @@ fn user_lines_of_the_configuration_are_checked_and_loaded() {
          config files"
     );
     assert_eq!(wrong(&[&["a b"]]), "Spaces not allowed in ACL usernames");
-    assert_eq!(wrong(&[&["a", "x"]]), "Error in user declaration 'x': Syntax error");
-    assert_eq!(wrong(&[&["a", "(x"]]), "Error in user declaration '(x': Wrong format");
+    assert_eq!(wrong(&[&["a", "x"]]), "Error in user declaration, rule 1: Syntax error");
+    assert_eq!(wrong(&[&["a", "(x"]]), "Error in user declaration, rule 1: Wrong format");
 }
 
 #[test]

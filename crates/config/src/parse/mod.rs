@@ -39,7 +39,7 @@ pub const INCLUDES_MAX: usize = 1000;
 
 /// File access for `include`.
 pub trait Files {
-    /// Reads a whole file.
+    /// Reads the text of a whole file, by the rules of [`ochre_base::typed`].
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The names in a directory, in any order.
@@ -85,12 +85,36 @@ impl fmt::Display for LoadError {
         if let Some(file) = &self.file {
             write!(f, " of '{}'", file.display())?;
         }
-        let text = String::from_utf8_lossy(&self.text);
+        let text = without_secrets(&self.text);
         write!(f, "\n>>> '{text}'\n{}", self.message)
     }
 }
 
 impl std::error::Error for LoadError {}
+
+/// A line as an error may show it. Errors end up in logs, so a line that may have a password loses its
+/// values. That includes an unknown directive, which may be a misspelt `requirepass`.
+pub fn without_secrets(line: &[u8]) -> String {
+    let line = String::from_utf8_lossy(line);
+    let end = line.find(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it));
+    let (name, values) = line.split_at(end.unwrap_or(line.len()));
+    let subject = values.split_whitespace().next().unwrap_or_default();
+
+    let shown = match &*name.to_ascii_lowercase() {
+        "include" | "loadmodule" => line.to_string(),
+        "sentinel" if subject.eq_ignore_ascii_case("monitor") => line.to_string(),
+        "user" | "role" | "sentinel" | "rename-command" => format!("{name} {subject}"),
+        name if find(name.as_bytes()).is_some_and(|(_, id)| !id.directive().sensitive) => {
+            line.to_string()
+        }
+        _ => name.to_owned(),
+    };
+    if shown.split_whitespace().eq(line.split_whitespace()) {
+        line.into_owned()
+    } else {
+        format!("{shown} (redacted)")
+    }
+}
 
 /// Concatenates the file, stdin and the options.
 pub fn joined(file: &[u8], stdin: &[u8], options: &[u8]) -> Vec<u8> {

@@ -120,7 +120,7 @@ fn errors_are_reported_as_in_redis() {
     assert_eq!(
         error.report("Redis 7.0.15"),
         "\n*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***\nReading the configuration file, at \
-         line 2\n>>> 'foo bar'\nBad directive or wrong number of arguments\n"
+         line 2\n>>> 'foo (redacted)'\nBad directive or wrong number of arguments\n"
     );
 }
 

@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_acl::Grant;
-use ochre_acl::file::{FileError, LineError};
+use ochre_acl::file::{FileError, LineError, declares_default};
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
 use ochre_base::clock::Now;
 use ochre_command::keys::patterns;
 use ochre_command::{ReplyError, Result};
-use ochre_config::{Compat, Settings};
+use ochre_config::{Compat, Settings, table};
 use ochre_keyspace::shard::Waiter;
 use ochre_pubsub::Kind;
 
@@ -32,7 +32,7 @@ use crate::actions::slowlog::{NAME_BYTES, shortened};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Access, Session};
-use crate::state::acl::{context, outer};
+use crate::state::acl::{context, outer, set_password};
 use crate::state::clients::{ClientInfo, FLAG_UNAUTHENTICATED};
 use crate::state::registry::Row;
 use crate::worker::Worker;
@@ -480,6 +480,8 @@ pub enum LoadError {
     File(FileError),
     /// A `user` line of the configuration has an error.
     Line(LineError),
+    /// `requirepass` is set, but the user `default` is declared with `nopass`.
+    PasswordIgnored,
 }
 
 impl std::fmt::Display for LoadError {
@@ -493,6 +495,10 @@ impl std::fmt::Display for LoadError {
             }
             Self::File(error) => error.fmt(f),
             Self::Line(error) => f.write_str(&error.message),
+            Self::PasswordIgnored => f.write_str(
+                "requirepass is set, but the line 'user default' has nopass, which would let everybody \
+                 in. Replace nopass with the password, or remove requirepass",
+            ),
         }
     }
 }
@@ -508,8 +514,13 @@ pub(crate) fn load_file(
     let text = engine.host.read_file(path).map_err(|error| LoadError::Read(path.into(), error))?;
     let shown = path.display().to_string();
     let context = context(engine.registry, settings);
+    let password = requirepass(engine);
     engine.acl.change(|users| {
-        let new = Users::parse_file(&text, &shown, users, context).map_err(LoadError::File)?;
+        let mut new = Users::parse_file(&text, &shown, users, context).map_err(LoadError::File)?;
+        if !declares_default(&text) {
+            set_password(&mut new, &password, context);
+        }
+        check_closed(&new, &password)?;
         Ok(std::mem::replace(users, new))
     })
 }
@@ -522,5 +533,19 @@ pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Resul
     }
     let lines = engine.config.lock().users().to_vec();
     let context = context(engine.registry, settings);
-    engine.acl.change(|users| users.add_lines(&lines, context)).map_err(LoadError::Line)
+    let password = requirepass(engine);
+    engine.acl.change(|users| {
+        users.add_lines(&lines, context).map_err(LoadError::Line)?;
+        check_closed(users, &password)
+    })
+}
+
+/// The value of `requirepass` itself. The passwords of `requirepass-file` overrule every declaration.
+fn requirepass(engine: &Engine) -> Vec<u8> {
+    engine.config.lock().text(const { table::id("requirepass") }).to_vec()
+}
+
+/// Refuses users that leave the server open although the operator has set a password.
+fn check_closed(users: &Users, password: &[u8]) -> std::result::Result<(), LoadError> {
+    if users.is_open() && !password.is_empty() { Err(LoadError::PasswordIgnored) } else { Ok(()) }
 }

@@ -540,7 +540,7 @@ fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let settings = &cx.runtime().settings;
     let Some(path) = settings.aclfile.clone() else { return Err(no_file(cx)) };
     let text = cx.engine.acl.users().file_text(settings.compat);
-    if let Err(error) = cx.engine.host.rewrite_file(&path, &|_| text.clone()) {
+    if let Err(error) = cx.engine.host.replace_file(&path, &text) {
         cx.engine.host.log(&format!("Failed to write ACL file '{}': {error}", path.display()));
         return Err(ReplyError::fixed(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more \

@@ -219,7 +219,12 @@ pub(super) fn rewrite_file(cx: &Context<'_>) -> Result {
         return Err(ReplyError::fixed("ERR The server is running without a config file"));
     };
     let users = user_lines(cx, &config);
-    let written =
-        cx.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, Some(&users)));
+    let mut saved = Config::clone(&config);
+    // ACL SETUSER may have removed the password. A start refuses a file that says both.
+    if cx.engine.acl.is_open() {
+        let no_password = ochre_config::Value::Text(Vec::new());
+        saved.replace(const { ochre_config::table::id("requirepass") }, no_password);
+    }
+    let written = cx.engine.host.rewrite_file(path, &|old| saved.rewritten_with(old, Some(&users)));
     written.map_err(|error| ReplyError::new(format!("ERR Rewriting config file: {error}")))
 }

@@ -149,7 +149,7 @@ impl Acl {
 
     /// Whether a new connection may do anything without logging in.
     pub fn is_open(&self) -> bool {
-        self.users().find(b"default").is_some_and(|user| user.is_open())
+        self.users().is_open()
     }
 
     /// The ACL log.
@@ -192,7 +192,8 @@ fn has_exactly(user: &User, passwords: &[Digest]) -> bool {
     !user.needs_no_password() && user.passwords() == passwords
 }
 
-fn set_password(users: &mut Users, password: &[u8], context: Context<'_>) {
+/// Gives the user `default` this password and no other. An empty one lets everybody in.
+pub(crate) fn set_password(users: &mut Users, password: &[u8], context: Context<'_>) {
     let mut user = users.draft(b"default", context);
     user.set_password(password);
     users.put(user);

@@ -103,6 +103,10 @@ impl Storage for NoProcess {
         unsupported()
     }
 
+    fn replace_file(&self, _: &Path, _: &[u8]) -> io::Result<()> {
+        unsupported()
+    }
+
     fn read_file(&self, _: &Path) -> io::Result<Vec<u8>> {
         unsupported()
     }

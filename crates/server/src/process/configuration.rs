@@ -57,7 +57,7 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> anyhow::Result<(Con
     }
     let mut from_stdin = Vec::new();
     if args.iter().any(|arg| arg == "-") {
-        io::Read::read_to_end(&mut io::stdin().lock(), &mut from_stdin)
+        from_stdin = text_file::read_from(io::stdin().lock())
             .map_err(|error| anyhow!("Reading config from stdin: {}", reason(&error)))?;
     }
     let options: Vec<&[u8]> =
@@ -83,8 +83,9 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> anyhow::Result<(Con
 /// Name and version in reports about the configuration.
 pub(crate) const REPORTED_AS: &str = concat!("Ochre ", env!("CARGO_PKG_VERSION"));
 
-/// Builds a fatal configuration error without a line number.
+/// Builds a fatal configuration error without a line number. The secrets in `line` are not shown.
 pub(crate) fn fatal(line: &str, message: &str) -> anyhow::Error {
+    let line = parse::without_secrets(line.as_bytes());
     let shown = if line.is_empty() { String::new() } else { format!(">>> '{line}'\n") };
     anyhow!("\n*** FATAL CONFIG FILE ERROR ({REPORTED_AS}) ***\n{shown}{message}\n")
 }
@@ -151,7 +152,7 @@ mod tests {
             (&["--rename-command", "NOSUCH", "x"][..], "No such command in rename-command"),
             (&["--rename-command", "GET", "set"], "Target command name already exists"),
             (&["--user", "a", "--user", "a"], "'a': Duplicate user found."),
-            (&["--user", "a", "nosuch"], "Error in user declaration 'nosuch': Syntax error"),
+            (&["--user", "a", "nosuch"], "Error in user declaration, rule 1: Syntax error"),
             (&["--user", "a", "--aclfile", "x"], "but not both"),
             (&["--port", "x"], ">>> 'port \"x\"'"),
             (&["--logfile", "/no/such/directory/log"], "Can't open the log file: No such file"),

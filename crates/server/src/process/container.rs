@@ -25,7 +25,7 @@ use ochre_engine::commands::config::set_container_limit;
 use ochre_engine::engine::Engine;
 
 use crate::process::usage::{container_limit, memory_max};
-use crate::process::{log, reason};
+use crate::process::{log, reason, text_file};
 
 /// Under the name `ochre-entrypoint`, replaces this process. Returns an exit code if that fails.
 pub(crate) fn enter(args: &[OsString]) -> Option<ExitCode> {
@@ -62,7 +62,7 @@ pub(crate) fn prepare_config(args: &[OsString]) -> anyhow::Result<()> {
 
     let Some(template) = std::env::var_os("OCHRE_INITIAL_CONFIG") else { return Ok(()) };
     let copied =
-        disk::read(Path::new(&template)).and_then(|text| disk::replace_private(file, &text));
+        text_file::read(Path::new(&template)).and_then(|text| disk::replace_private(file, &text));
     copied.map_err(|error| {
         anyhow!("Cannot create {} from {}: {}", file.display(), template.display(), reason(&error))
     })
@@ -74,7 +74,7 @@ fn keep_only_state(file: &Path) -> std::io::Result<()> {
         return Ok(());
     }
 
-    let old = disk::read(file)?;
+    let old = text_file::read(file)?;
     let lines = old.split_inclusive(|byte| *byte == b'\n');
     let new = Vec::from_iter(lines.filter(|line| is_state(line))).concat();
     if new == old { Ok(()) } else { disk::replace(file, &new) }

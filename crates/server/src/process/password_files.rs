@@ -3,7 +3,7 @@
 //! Each line of a file is a password. A user accepts all of them, and this server logs in at others with the
 //! first. The thread `passwords` reads the files every second, because a volume may hang.
 //!
-//! Failure: a file that is missing, unreadable or without a password stops the start. Later it keeps its
+//! Failure: a file that is missing, or that [`typed::passwords`] refuses, stops the start. Later it keeps its
 //! present passwords, because an editor or a kubelet may be replacing it. The log and a finding name it.
 
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ochre_acl::Digest;
+use ochre_base::typed;
 use ochre_config::store::PASSWORD_FILES;
 use ochre_config::{Config, table};
 use ochre_engine::commands::config::update;
@@ -19,8 +20,6 @@ use ochre_engine::engine::Engine;
 use crate::process::{instance, log, reason, text_file};
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// A rotation needs two. The limit catches a path that names another kind of file.
-const PASSWORDS_MAX: usize = 8;
 const DEFAULT_USER: &[u8] = b"default";
 
 /// A password file, and its content at the last successful read.
@@ -88,27 +87,10 @@ fn named_files(config: &Config) -> anyhow::Result<Vec<(Option<Vec<u8>>, PathBuf)
 
 /// The passwords in a file: at least one, and each only once.
 fn read(path: &Path) -> Result<Vec<Vec<u8>>, String> {
-    let shown = path.display();
-    let text = text_file::read(path)
-        .map_err(|error| format!("Cannot read the password file {shown}: {}", reason(&error)))?;
-
-    let mut passwords = Vec::new();
-    for line in text.split(|byte| *byte == b'\n') {
-        let password = line.strip_suffix(b"\r").unwrap_or(line).to_vec();
-        if !password.trim_ascii().is_empty() && !passwords.contains(&password) {
-            passwords.push(password);
-        }
-        if passwords.len() > PASSWORDS_MAX {
-            return Err(format!(
-                "The password file {shown} has more than {PASSWORDS_MAX} passwords"
-            ));
-        }
-    }
-
-    if passwords.is_empty() {
-        return Err(format!("The password file {shown} is empty"));
-    }
-    Ok(passwords)
+    let passwords = text_file::read(path).and_then(|text| Ok(typed::passwords(&text)?));
+    passwords.map_err(|error| {
+        format!("Cannot read the password file {}: {}", path.display(), reason(&error))
+    })
 }
 
 fn reload(engine: &Engine, files: &mut [PasswordFile]) {

@@ -1,20 +1,29 @@
-//! Reads and replaces configuration and ACL files. [`BYTES_MAX`] guards against a mistyped path that
-//! names an endless device. A larger file is never written, because no start would read it.
+//! Reads and replaces the files that people type: configurations, ACL files and password files.
+//! [`ochre_base::typed`] has the rules for their bytes.
+//!
+//! [`BYTES_MAX`] guards against a mistyped path that names an endless device. A larger file is never
+//! written, because no start would read it.
 
 use std::io::{self, Read};
 use std::path::Path;
 
+use ochre_base::typed;
 use ochre_disk::File;
 
 /// Maximum file size, enough for hundreds of thousands of users.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Reads a whole file. Fails if it is larger than [`BYTES_MAX`].
+/// Reads the text of a whole file. Fails if it is larger than [`BYTES_MAX`].
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut text)?;
-    check_size(&text)?;
-    Ok(text)
+    read_from(File::open(path)?)
+}
+
+/// Like [`read`], for standard input.
+pub(crate) fn read_from(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    check_size(&bytes)?;
+    Ok(typed::text(&bytes)?)
 }
 
 /// Replaces a file durably. Fails if `text` is larger than [`BYTES_MAX`].

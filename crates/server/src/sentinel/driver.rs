@@ -351,14 +351,17 @@ impl Driver {
         let settings = &self.engine.settings();
         let version = self.engine.acl.version();
         let has_new_users = version != self.saved_users && settings.aclfile.is_none();
-        let users = has_new_users.then(|| self.engine.acl.users().lines(settings.compat));
+        let users = has_new_users.then(|| {
+            let users = self.engine.acl.users();
+            file::UserLines { lines: users.lines(settings.compat), is_open: users.is_open() }
+        });
         let level = self.machine.globals().log_level;
         if level != self.level.unwrap_or(settings.log_level as usize) {
             log::set_level(LEVELS.get(level).copied().unwrap_or(LogLevel::Notice));
             self.level = Some(level);
         }
         let level = self.level.and_then(|level| LOG_LEVELS.get(level).copied());
-        let result = file::save(&self.path, &self.machine, users.as_deref(), level);
+        let result = file::save(&self.path, &self.machine, users.as_ref(), level);
         self.machine.stored(result.is_ok());
         self.unsaved = result.is_err();
         match result {

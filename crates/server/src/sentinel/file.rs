@@ -11,21 +11,31 @@ use std::path::Path;
 use ochre_config::parse::words_of;
 use ochre_config::rewrite::quote_user_line;
 use ochre_config::value::word;
-use ochre_disk as disk;
 use ochre_sentinel::{Sentinel, rewrite};
 
 use crate::process::text_file;
+
+/// The users, as the file declares them.
+pub(super) struct UserLines {
+    pub(super) lines: Vec<Vec<u8>>,
+    /// Whether the user `default` needs no password.
+    pub(super) is_open: bool,
+}
 
 /// Saves the state. `users` and `level` replace the `user` and `loglevel` lines if given.
 pub(super) fn save(
     path: &Path,
     machine: &Sentinel,
-    users: Option<&[Vec<u8>]>,
+    users: Option<&UserLines>,
     level: Option<&str>,
 ) -> io::Result<()> {
-    let mut text = disk::read(path)?;
+    let mut text = text_file::read(path)?;
     if let Some(users) = users {
-        let lines: Vec<_> = users.iter().map(|line| quote_user_line(line)).collect();
+        // A start refuses `requirepass` beside a user `default` who needs no password.
+        if users.is_open {
+            text = with_lines(&text, b"requirepass", &[]);
+        }
+        let lines: Vec<_> = users.lines.iter().map(|line| quote_user_line(line)).collect();
         text = with_lines(&with_lines(&text, b"role", &[]), b"user", &lines);
     }
     if let Some(level) = level {

@@ -134,10 +134,9 @@ pub(crate) fn machine(
     let mut machine = Sentinel::new(globals, Box::new(Machine), seed, now);
     machine.load(&lines).map_err(|(at, wrong)| {
         let (number, words) = loaded.sentinel.get(at).cloned().unwrap_or_default();
-        let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
-        let text = format!(
-            "Reading the configuration file, at line {number}\n>>> 'sentinel {line}'\n{wrong}"
-        );
+        let line = parse::without_secrets(&[b"sentinel ", &*words.join(&b' ')].concat());
+        let text =
+            format!("Reading the configuration file, at line {number}\n>>> '{line}'\n{wrong}");
         fatal("", &text)
     })?;
     Ok(machine)

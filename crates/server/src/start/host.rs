@@ -14,7 +14,6 @@ use ochre_command::ReplyError;
 use ochre_config::get_set::SetError;
 use ochre_config::snapshot::LogLevel;
 use ochre_config::{Id, Settings};
-use ochre_disk as disk;
 use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::{
@@ -246,11 +245,15 @@ impl host::Clock for Process {
 
 impl Storage for Process {
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
-        let old = match disk::read(path) {
+        let old = match text_file::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
         text_file::replace(path, &rewrite(&old))
+    }
+
+    fn replace_file(&self, path: &Path, text: &[u8]) -> io::Result<()> {
+        text_file::replace(path, text)
     }
 
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {

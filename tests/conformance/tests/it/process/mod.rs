@@ -20,4 +20,5 @@ mod renamed_commands;
 mod start;
 mod stop;
 mod tools;
+mod typed_files;
 mod written_files;

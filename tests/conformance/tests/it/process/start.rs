@@ -47,8 +47,7 @@ fn file_standard_input_and_options_override_one_another() {
 fn configuration_errors_match_redis() {
     let dir = dir();
     for args in [
-        &["--foo", "1"][..],
-        &["--maxmemory", "lots"],
+        &["--maxmemory", "lots"][..],
         &["--timeout", "-1"],
         &["--port", "1", "2"],
         &["--appendfsync", "sometimes"],

@@ -56,7 +56,6 @@ fn the_acl_file_is_loaded_and_saved_as_in_redis_and_valkey() {
             if compat == "redis-8" { "# c" } else { "" },
             "user",
             "user x on )",
-            "user x\ty on",
             "user x on +get|",
             "user a b c",
             "user default off\nuser x on\r\nuser z on +@nosuch",
