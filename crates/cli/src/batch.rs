@@ -1,9 +1,15 @@
 //! Runs the command of the command line, or the lines of standard input, as redis-cli does.
+//!
+//! A line that fails does not stop the next ones, because files that fill a database rely on that. But no
+//! line runs on another server, in another database, as another user, or outside the transaction that its
+//! author has meant. So the input ends when a line that chooses one of those fails ([`sets_state`]), and a
+//! transaction that lacks an unreadable line is discarded.
 
 use std::io::{self, Read};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
+use ochre_base::typed;
 use ochre_resp::parse::Value;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -11,6 +17,7 @@ use crate::options::Options;
 use crate::print::Format;
 use crate::session::{Observer, Session};
 use crate::shell::help;
+use crate::target::needs_no_login;
 use crate::words::{Word, begins, split, text, unquote};
 use crate::{FLAVOR, Flavor, Reported, out, say, warn};
 
@@ -24,8 +31,10 @@ const FOR_EVER: Duration = Duration::from_secs(3600);
 pub(crate) struct Batch<'a> {
     pub(crate) session: Session,
     printer: Printer<'a>,
-    /// Whether the last reply was an error.
-    has_failed: bool,
+    /// The last reply.
+    last_reply: Option<Value>,
+    /// The number of an unreadable line in the open transaction.
+    gap: Option<usize>,
     /// Whether an error reply ends the program.
     stops_at_error: bool,
 }
@@ -106,6 +115,9 @@ pub(crate) fn lines(options: &Options) -> Result<()> {
     loop {
         match batch.run_next_line(&mut input) {
             Ok(true) => {}
+            Ok(false) if batch.session.transaction.is_some() && *FLAVOR == Flavor::Ochre => {
+                return Err(anyhow!("The input ends before EXEC, so its transaction was not run"));
+            }
             Ok(false) if is_broken && *FLAVOR == Flavor::Ochre => return Err(Reported.into()),
             Ok(false) => return Ok(()),
             Err(error) if batch.stops_at_error || error.is::<io::Error>() => return Err(error),
@@ -115,6 +127,18 @@ pub(crate) fn lines(options: &Options) -> Result<()> {
             }
         }
     }
+}
+
+/// Whether the next lines rely on this command for their server, user, database or transaction.
+fn sets_state(command: &[Word]) -> bool {
+    let names = ["connect", "auth", "select", "reset", "watch", "multi"];
+    names.iter().any(|name| begins(command, name))
+        || begins(command, "hello") && command.iter().any(|it| it.eq_ignore_ascii_case(b"auth"))
+}
+
+/// An error that ends the input. [`lines`] stops at an `io::Error`, and goes on after other errors.
+fn fatal(why: impl std::fmt::Display) -> anyhow::Error {
+    io::Error::other(format!("{why}; the remaining lines were not run")).into()
 }
 
 /// Splits a line into its leading repeat count and its command.
@@ -134,7 +158,13 @@ impl<'a> Batch<'a> {
     pub(crate) fn new(options: &'a Options, shows_redirects: bool) -> Batch<'a> {
         let session = Session::new(options.target.clone(), options.follows_redirects);
         let printer = Printer { options, shows_redirects };
-        Batch { session, printer, has_failed: false, stops_at_error: options.fails_on_error }
+        Batch {
+            session,
+            printer,
+            last_reply: None,
+            gap: None,
+            stops_at_error: options.fails_on_error,
+        }
     }
 
     /// Runs the only command of this process, and then prints its messages for ever.
@@ -143,31 +173,44 @@ impl<'a> Batch<'a> {
         while self.session.is_subscribed() {
             self.session.listen(FOR_EVER, &mut self.printer)?;
         }
-        if self.has_failed && *FLAVOR == Flavor::Ochre { Err(Reported.into()) } else { Ok(()) }
+        let has_failed = self.last_reply.as_ref().is_some_and(|reply| reply.error().is_some());
+        if has_failed && *FLAVOR == Flavor::Ochre { Err(Reported.into()) } else { Ok(()) }
     }
 
     /// Waits for a line and runs it. Returns false at the end of the input.
     fn run_next_line(&mut self, input: &mut Lines) -> Result<bool> {
         self.await_input(input)?;
-        match input.next()? {
-            Some(line) => self.run_line(&line),
-            None => Ok(false),
+        let Some(line) = input.next()? else { return Ok(false) };
+        let line = typed::line(input.number, &line)
+            .map_err(|error| fatal(format!("Cannot read the input: {error}")))?;
+        self.run_line(input.number, line)
+    }
+
+    /// Handles a line that cannot be sent. `why` is redis-cli's message.
+    fn skip(&mut self, number: usize, line: &[u8], why: &str) -> Result<()> {
+        say!("{why}");
+        // The line's command is what it would be without its quotes and its repeat count.
+        let words = line.split(|byte| byte.is_ascii_whitespace() || b"'\"".contains(byte));
+        let words = words.filter(|word| !word.iter().all(u8::is_ascii_digit));
+        let words = Vec::from_iter(words.map(<[u8]>::to_vec));
+        if self.stops_at_error || sets_state(&words) {
+            return Err(fatal(format!("Line {number} cannot be read")));
         }
+
+        if self.session.is_in_transaction() {
+            self.gap.get_or_insert(number);
+        } else if *FLAVOR == Flavor::Ochre {
+            warn!("Line {number} cannot be read, and was skipped");
+        }
+        Ok(())
     }
 
     /// Runs one line. Returns false to end the input.
-    fn run_line(&mut self, line: &[u8]) -> Result<bool> {
-        let Some(words) = split(line) else {
-            say!("Invalid argument(s)");
-            return Ok(true);
-        };
-
-        let (count, command) = match repeats(&words) {
+    fn run_line(&mut self, number: usize, line: &[u8]) -> Result<bool> {
+        let words = split(line).ok_or("Invalid argument(s)");
+        let (count, command) = match words.as_deref().map_err(|why| *why).and_then(repeats) {
             Ok(repeated) => repeated,
-            Err(why) => {
-                say!("{why}");
-                return Ok(true);
-            }
+            Err(why) => return self.skip(number, line, why).map(|()| true),
         };
 
         match command {
@@ -182,29 +225,62 @@ impl<'a> Batch<'a> {
             }
             [_] if begins(command, "clear") => out::styled("\x1b[H\x1b[2J"),
             [_, host, port] if begins(command, "connect") => {
-                self.session.target =
-                    self.session.target.at_address(&format!("{}:{}", text(host), text(port)))?;
+                let address = format!("{}:{}", text(host), text(port));
+                self.session.target = self.session.target.at_address(&address).map_err(fatal)?;
                 self.session.disconnect();
                 self.session.connect()?;
             }
             _ if help::is_request(command) => help::print(&crate::table::OCHRE, &command[1..]),
-            _ => self.run_guarded(command, count)?,
+            _ => self.run_guarded(number, command, count)?,
         }
         Ok(true)
     }
 
-    /// Runs a command. Ends the input if a lost connection would change what the next lines do.
-    fn run_guarded(&mut self, command: &[Word], count: i64) -> Result<()> {
-        let sets_state = ["select", "auth", "hello", "reset"].iter().any(|it| begins(command, it));
+    /// Runs the command of a line. Ends the input if its failure would change what the next lines do.
+    fn run_guarded(&mut self, number: usize, command: &[Word], count: i64) -> Result<()> {
+        let is_exec = begins(command, "exec");
+        // A queued command takes effect only with EXEC.
+        let queued = self.session.transaction.iter().filter(|_| is_exec).flatten().enumerate();
+        let setters = Vec::from_iter(queued.filter(|(_, it)| sets_state(it)).map(|(at, _)| at));
+        let gap = self.gap.filter(|_| is_exec);
+        if gap.is_some() {
+            self.send(&["DISCARD".into()], 1)?;
+        } else {
+            self.send(command, count)?;
+        }
+        if !self.session.is_in_transaction() {
+            self.gap = None;
+        }
+
+        let reply = self.last_reply.as_ref();
+        let has_failed = |reply: &Value| reply.error().is_some_and(|it| !needs_no_login(it));
+        if sets_state(command) && reply.is_some_and(has_failed) {
+            let name = text(&command[0]).to_uppercase();
+            return Err(fatal(format!("The {name} in line {number} has failed")));
+        }
+
+        if let Some(gap) = gap {
+            let why = format!("Line {gap} cannot be read, so its transaction was discarded");
+            return Err(if setters.is_empty() { anyhow!(why) } else { fatal(why) });
+        }
+        let results = reply.and_then(Value::items).unwrap_or_default();
+        if setters.iter().any(|at| results.get(*at).is_none_or(has_failed)) {
+            return Err(fatal(format!(
+                "The SELECT or login before the EXEC in line {number} has failed"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Like [`Batch::run`], but ends the input if a lost connection would change what the next lines do.
+    fn send(&mut self, command: &[Word], count: i64) -> Result<()> {
         let was_lost = self.session.has_lost_transaction;
+        let has_queued_state = self.session.transaction.iter().flatten().any(|it| sets_state(it));
         self.run(command, count).map_err(|error| {
-            let is_final = sets_state || was_lost || self.session.has_lost_transaction;
-            if is_final && !error.is::<Reported>() {
-                // `lines` stops at an `io::Error`, and goes on after other errors.
-                return io::Error::other(format!("{error:#}; the remaining lines were not run"))
-                    .into();
-            }
-            error
+            let is_lost = was_lost || self.session.has_lost_transaction;
+            let is_final =
+                is_lost || has_queued_state || sets_state(command) || begins(command, "hello");
+            if is_final && !error.is::<Reported>() { fatal(format!("{error:#}")) } else { error }
         })
     }
 
@@ -218,9 +294,9 @@ impl<'a> Batch<'a> {
             }
 
             let reply = self.session.run(command, &mut self.printer)?;
-            self.has_failed = reply.as_ref().is_some_and(|reply| reply.error().is_some());
-            match &reply {
-                Some(reply) if self.has_failed && self.stops_at_error => {
+            self.last_reply = reply;
+            match &self.last_reply {
+                Some(reply) if reply.error().is_some() && self.stops_at_error => {
                     out::write_error(&[reply.error().unwrap_or_default(), b"\n"].concat());
                     return Err(Reported.into());
                 }
@@ -270,6 +346,8 @@ impl<'a> Batch<'a> {
 struct Lines {
     bytes: Vec<u8>,
     start: usize,
+    /// The number of the last line.
+    number: usize,
 }
 
 impl Lines {
@@ -295,6 +373,7 @@ impl Lines {
         };
         let line = self.bytes[self.start..end].to_vec();
         self.start = end;
+        self.number += 1;
         Ok(Some(line).filter(|line| !line.is_empty()))
     }
 }

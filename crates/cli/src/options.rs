@@ -164,11 +164,10 @@ fn stored_password(file: Option<std::path::PathBuf>) -> Result<Option<Word>> {
         return Ok(None);
     };
 
-    let shown = path.display();
-    let text = std::fs::read(&path).with_context(|| format!("Cannot read {shown}"))?;
-    let line = text.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
-    let line = line.with_context(|| format!("The password file {shown} is empty"))?;
-    Ok(Some(line.strip_suffix(b"\r").unwrap_or(line).to_vec()))
+    let passwords = std::fs::read(&path).and_then(|file| Ok(ochre_base::typed::passwords(&file)?));
+    let passwords =
+        passwords.with_context(|| format!("Cannot read the password file {}", path.display()))?;
+    Ok(passwords.into_iter().next())
 }
 
 impl Options {

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::termios::{self, LocalModes, OptionalActions, Termios};
 
@@ -134,13 +134,10 @@ pub(crate) fn ask_password(question: &str) -> Result<Vec<u8>> {
     }
     let mut line = Vec::new();
     io::stdin().lock().read_until(b'\n', &mut line)?;
-    while matches!(line.last(), Some(b'\r' | b'\n')) {
-        line.pop();
-    }
     if hidden.is_some() {
         write_error(b"\n");
     }
-    Ok(line)
+    Ok(ochre_base::typed::line(1, &line).context("Cannot read the password")?.to_vec())
 }
 
 /// A changed mode of the terminal, which is restored on drop.

@@ -15,6 +15,7 @@ use ochre_resp::parse::Value;
 use crate::connection::{Connection, broken, string};
 use crate::target::Target;
 use crate::words::{Word, begins, text};
+use crate::{FLAVOR, Flavor};
 
 /// Interval between the calls of [`Observer::waiting`].
 const TICK: Duration = Duration::from_millis(100);
@@ -145,11 +146,24 @@ impl Session {
                 _ => {
                     if let Some(reply) = &reply {
                         self.note(command, reply);
+                        self.select_after_login(command, reply)?;
                     }
                     return Ok(reply);
                 }
             }
         }
+    }
+
+    /// Selects the database again after a login. Under the name of a peer's client, a connection stays open
+    /// although its SELECT has been refused for lack of a login.
+    fn select_after_login(&mut self, command: &[Word], reply: &Value) -> Result<()> {
+        let is_login = begins(command, "auth") || begins(command, "hello");
+        let is_free = self.transaction.is_none() && !self.is_subscribed();
+        let db = self.target.db;
+        if is_login && is_free && db != 0 && reply.error().is_none() && *FLAVOR != Flavor::Ochre {
+            self.connect()?.ask_line(&format!("SELECT {db}"))?;
+        }
+        Ok(())
     }
 
     fn exchange(

@@ -246,9 +246,10 @@ impl Target {
             ensure!(!error.starts_with(b"MASTERDOWN") || *FLAVOR != Flavor::Ochre, text(error));
 
             let line = format!("{name} failed: {}", text(error));
-            // Sentinels often have no password although their servers have one.
-            let needs_no_login = error.starts_with(b"ERR AUTH <password> called without any");
-            ensure!(needs_no_login || *FLAVOR != Flavor::Ochre, line);
+            // The peers' clients go on after any failure. But no command may run in another database.
+            // After NOAUTH none does, and a login selects the database.
+            let is_misled = command[0] == b"SELECT" && !error.starts_with(b"NOAUTH");
+            ensure!(needs_no_login(error) || *FLAVOR != Flavor::Ochre && !is_misled, line);
             warn!("{line}");
             Ok(())
         };
@@ -377,6 +378,12 @@ fn percent_decode(encoded: &str) -> Result<Word> {
         word.extend(&part.as_bytes()[2..]);
     }
     Ok(word)
+}
+
+/// Whether an error only says that the server has no password. Sentinels often have none although their
+/// servers have one.
+pub(crate) fn needs_no_login(error: &[u8]) -> bool {
+    error.starts_with(b"ERR AUTH <password> called without any")
 }
 
 #[cfg(test)]

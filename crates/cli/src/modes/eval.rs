@@ -14,6 +14,8 @@ use crate::{out, say};
 fn command(options: &Options, path: &Path) -> Result<Vec<Word>> {
     let script = std::fs::read(path)
         .map_err(|error| anyhow!("Can't open file '{}': {}", path.display(), reason(&error)))?;
+    // The server names a script by the hash of its bytes, so its line ends stay.
+    let script = ochre_base::typed::without_mark(&script).to_vec();
     let mut parts = options.command.splitn(2, |word| word == b",");
     let keys = parts.next().unwrap_or_default();
     let args = parts.next().unwrap_or_default();

@@ -286,12 +286,13 @@ impl Shell {
         let files = variable("RCFILE")
             .into_iter()
             .chain([".ochreclirc", ".redisclirc"].into_iter().filter_map(home));
-        let preferences = files
-            .into_iter()
-            .find_map(|path| std::fs::read_to_string(path).ok())
-            .unwrap_or_default();
-        for line in preferences.lines() {
-            if let Some(words) = split(line.as_bytes())
+        let file = files.into_iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
+        let preferences = match ochre_base::typed::text(&file) {
+            Ok(text) => text,
+            Err(error) => return warn!("In the file of preferences: {error}"),
+        };
+        for line in preferences.split(|byte| *byte == b'\n') {
+            if let Some(words) = split(line)
                 && begins(&words, ":set")
                 && let Err(error) = self.set(&words[1..])
             {

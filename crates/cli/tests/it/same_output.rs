@@ -57,7 +57,6 @@ const OTHERS: &str = r#"-r 3 incr number
     -r 2 -i 0.01 -d , -D ; mget number missing
     -r 0 ping
     -n 2 dbsize
-    -n 99 ping
     -e get number
     -e nonsense
     -a wrong --no-auth-warning ping
@@ -81,7 +80,7 @@ const OTHERS: &str = r#"-r 3 incr number
     -c get number
     --raw < "get number\n\n2 incr number\n0 get a\nget \"open\nget number"
     --no-raw < "multi\nset a 1\nlpush a 1\nexec\nselect 1\nget a\nquit\nping\n"
-    --csv < "hello 3 auth default wrong\nget 'a b'\nexit\n"
+    --csv < "hello 9\nget 'a b'\nexit\n"
     --cluster nonsense
     --cluster check"#;
 
