@@ -84,13 +84,25 @@ impl std::fmt::Display for Reported {
 
 impl std::error::Error for Reported {}
 
+/// `--compare` has found no difference, but could not compare all keys. The exit code is 2.
+#[derive(Debug)]
+pub(crate) struct Incomplete;
+
+impl std::fmt::Display for Incomplete {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("The comparison is incomplete: some keys were not compared.")
+    }
+}
+
+impl std::error::Error for Incomplete {}
+
 /// Prints a failure as one line, and returns the exit code.
 pub fn finish(result: Result<()>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
     if !error.is::<Reported>() {
         warn!("{error:#}");
     }
-    ExitCode::FAILURE
+    if error.is::<Incomplete>() { ExitCode::from(2) } else { ExitCode::FAILURE }
 }
 
 /// The value of `OCHRECLI_`, `VALKEYCLI_` or `REDISCLI_` followed by `name`.

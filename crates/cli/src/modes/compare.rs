@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::print::quote;
 use crate::target::Target;
 use crate::words::Word;
-use crate::{Reported, out, say, warn};
+use crate::{Incomplete, Reported, out, say, warn};
 
 /// The pauses before each recheck of keys that differ, in milliseconds.
 const PAUSES_MS: [u64; 5] = [50, 150, 300, 500, 1000];
@@ -107,7 +107,8 @@ impl Side {
     }
 
     fn read(&mut self, keys: &[Word], start: Instant) -> Result<Vec<Option<Contents>>> {
-        let absent = Some(Contents { kind: "none".into(), value: 0, expiry: None });
+        let absent =
+            Some(Contents { kind: "none".into(), value: 0, floats: Vec::new(), expiry: None });
         self.ask(keys, absent, |connection, keys| contents::read(connection, keys, start))
     }
 
@@ -138,7 +139,7 @@ fn difference(first: &Contents, second: &Contents) -> Option<String> {
         ("none", _) => Some("only on the second".into()),
         (_, "none") => Some("only on the first".into()),
         (a, b) if a != b => Some(format!("a {a} on the first, a {b} on the second")),
-        (kind, _) if first.value != second.value => {
+        (kind, _) if !first.has_value_of(second) => {
             Some(format!("the values of the {kind} differ"))
         }
         _ if !same_expiry => Some("the times to live differ".into()),
@@ -352,5 +353,9 @@ pub(super) fn run(options: &Options, other: &str) -> Result<()> {
     if different.max(changing).max(opaque) > LINES_MAX && !options.is_verbose {
         say!("Only the first {LINES_MAX} of each kind are listed. --verbose lists all.");
     }
-    if different == 0 { Ok(()) } else { Err(Reported.into()) }
+    match (different, changing + opaque) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(Incomplete.into()),
+        _ => Err(Reported.into()),
+    }
 }

@@ -18,6 +18,11 @@ use crate::words::{Word, text};
 const PAGE: usize = 1000;
 /// The highest index of an array.
 const ARRAY_END: u64 = u64::MAX - 1;
+/// Vectors per round trip.
+const VECTORS: usize = 100;
+/// Two floats of JSON are equal if at most so many steps of an `f64` lie between them. Redis Stack may
+/// change the last digit when it parses one.
+const FLOAT_STEPS_MAX: u64 = 4;
 
 /// The state of one key.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,12 +30,20 @@ pub(super) struct Contents {
     /// The reply to TYPE.
     pub(super) kind: String,
     pub(super) value: u64,
+    /// The floats of a JSON document. They are not in `value`, because a hash allows no tolerance.
+    pub(super) floats: Vec<f64>,
     /// The expiry in milliseconds after the start of the comparison, as an interval: the time at
     /// which the server has read its clock is known only roughly.
     pub(super) expiry: Option<(i64, i64)>,
 }
 
 impl Contents {
+    /// Whether both keys hold the same value.
+    pub(super) fn has_value_of(&self, other: &Self) -> bool {
+        let is_near = |(a, b): (&f64, &f64)| a.to_bits().abs_diff(b.to_bits()) <= FLOAT_STEPS_MAX;
+        self.value == other.value && self.floats.iter().zip(&other.floats).all(is_near)
+    }
+
     /// Whether the value is compared by its DUMP payload, which differs between kinds of server.
     pub(super) fn is_opaque(&self) -> bool {
         let read = [
@@ -44,6 +57,7 @@ impl Contents {
             "array",
             "TSDB-TYPE",
             "ReJSON-RL",
+            "vectorset",
         ];
         !read.contains(&&*self.kind)
     }
@@ -63,15 +77,19 @@ fn deep_hash(reply: &Value) -> u64 {
     }
 }
 
-/// The hash of a document. Redis Stack may reorder members, and change the last digit of a float.
-fn json_hash(value: &serde_json::Value) -> u64 {
+/// The hash of a document without its floats, which go to `floats`. Redis Stack may reorder members.
+fn json_hash(value: &serde_json::Value, floats: &mut Vec<f64>) -> u64 {
     use serde_json::Value::{Array, Number, Object};
     match value {
-        Array(items) => hash(Vec::from_iter(items.iter().map(json_hash))),
+        Array(items) => hash(Vec::from_iter(items.iter().map(|it| json_hash(it, floats)))),
         Object(members) => {
-            hash(BTreeMap::from_iter(members.iter().map(|(name, it)| (name, json_hash(it)))))
+            let sorted = BTreeMap::from_iter(members).into_iter();
+            hash(BTreeMap::from_iter(sorted.map(|(name, it)| (name, json_hash(it, floats)))))
         }
-        Number(x) if x.is_f64() => hash(x.as_f64().map(|x| (x as f32).to_bits())),
+        Number(x) if x.is_f64() => {
+            floats.extend(x.as_f64());
+            hash("a float")
+        }
         other => hash(other.to_string()),
     }
 }
@@ -83,6 +101,7 @@ struct Reading<'a> {
     /// The start of the next page; `None` after the last.
     next: Option<String>,
     elements: Vec<u64>,
+    floats: Vec<f64>,
     /// The fields of a hash, or the members of a set, in the last page.
     fields: Vec<Word>,
     /// The key has changed its type or its node.
@@ -158,7 +177,8 @@ impl Reading<'_> {
             }
             "ReJSON-RL" => {
                 let document = serde_json::from_slice(reply.bytes().unwrap_or_default());
-                self.elements.push(document.map_or_else(|_| deep_hash(reply), |it| json_hash(&it)));
+                let parsed = document.map(|it| json_hash(&it, &mut self.floats));
+                self.elements.push(parsed.unwrap_or_else(|_| deep_hash(reply)));
             }
             // The footer has the format's version and a checksum.
             _ => self
@@ -169,7 +189,7 @@ impl Reading<'_> {
 
     /// Adds the expiry times of fields or members. A server without them lacks the command.
     fn add_field_expiries(&mut self, reply: &Value) -> Result<()> {
-        if !reply.error().is_some_and(|error| error.starts_with(b"ERR unknown command")) {
+        if !is_unknown(reply) {
             self.has_moved |= has_moved(reply)?;
         }
         let times = self.fields.drain(..).zip(reply.items().unwrap_or_default());
@@ -178,6 +198,43 @@ impl Reading<'_> {
                 Some(hash((name, time.integer().filter(|at| *at > 0)?)))
             }),
         );
+        Ok(())
+    }
+
+    /// Adds the elements of a vector set, each with its vector and its attributes. The graph differs
+    /// between servers.
+    fn add_vectors(&mut self, connection: &mut Connection) -> Result<()> {
+        let mut next = Some(b"-".to_vec());
+        while let Some(start) = next {
+            let range = [start, "+".into(), PAGE.to_string().into()];
+            let mut reply = connection.call(&self.command("VRANGE KEY", &range))?;
+            // Redis 8.0 has no pages. It replies with all elements if it is asked for more.
+            let is_paged = !is_unknown(&reply);
+            if !is_paged {
+                let all = [i32::MAX.to_string().into()];
+                reply = connection.call(&self.command("VRANDMEMBER KEY", &all))?;
+            }
+            self.has_moved |= has_moved(&reply)?;
+            let names = reply.items().unwrap_or_default().iter().filter_map(Value::bytes);
+            let names = Vec::from_iter(names.map(|name| [name.to_vec()]));
+
+            for some in names.chunks(VECTORS) {
+                let reads = some.iter().flat_map(|name| {
+                    [self.command("VEMB KEY", name), self.command("VGETATTR KEY", name)]
+                });
+                let replies = connection.pipeline(reads)?;
+                for (name, [vector, attributes]) in some.iter().zip(replies.as_chunks().0) {
+                    self.has_moved |= has_moved(vector)? || has_moved(attributes)?;
+                    // Servers print the same number with different digits.
+                    let bits = |it: &Value| Some((parse_f64(it.bytes()?)? as f32 + 0.0).to_bits());
+                    let vector =
+                        Vec::from_iter(vector.items().unwrap_or_default().iter().map(bits));
+                    self.elements.push(hash((name, vector, attributes.bytes())));
+                }
+            }
+            next =
+                names.get(PAGE - 1).filter(|_| is_paged).map(|[last]| [b"(", &last[..]].concat());
+        }
         Ok(())
     }
 
@@ -208,6 +265,11 @@ impl Reading<'_> {
     }
 }
 
+/// Whether a reply says that the server lacks the command.
+fn is_unknown(reply: &Value) -> bool {
+    reply.error().is_some_and(|error| error.starts_with(b"ERR unknown command"))
+}
+
 /// Whether a reply says that the key has just been changed or moved. Other errors are failures.
 fn has_moved(reply: &Value) -> Result<bool> {
     let Some(error) = reply.error().map(text) else { return Ok(false) };
@@ -233,8 +295,10 @@ pub(super) fn read(
     for (key, head) in keys.iter().zip(heads.chunks(2)) {
         let kind = string(&head[0]);
         let has_moved = has_moved(&head[0])? || has_moved(&head[1])?;
-        let next = (kind != "none" && !has_moved).then(|| "0".to_owned());
-        all.push(Reading { key, kind, next, elements: Vec::new(), fields: Vec::new(), has_moved });
+        let has_pages = kind != "none" && kind != "vectorset" && !has_moved;
+        let next = has_pages.then(|| "0".to_owned());
+        let (elements, floats, fields) = Default::default();
+        all.push(Reading { key, kind, next, elements, floats, fields, has_moved });
     }
 
     // Few keys at a time, so that large values do not pile up.
@@ -263,8 +327,10 @@ pub(super) fn read(
 
     let mut contents = Vec::new();
     for (mut reading, head) in all.into_iter().zip(heads.chunks(2)) {
-        if reading.kind == "stream" {
-            reading.add_groups(connection)?;
+        match &*reading.kind {
+            "stream" => reading.add_groups(connection)?,
+            "vectorset" => reading.add_vectors(connection)?,
+            _ => {}
         }
 
         // A scan may return an element twice.
@@ -274,6 +340,7 @@ pub(super) fn read(
         let expiry = ttl.map(|ttl| (ttl.saturating_add(before), ttl.saturating_add(after)));
         contents.push((!reading.has_moved).then(|| Contents {
             value: hash(&reading.elements),
+            floats: reading.floats,
             kind: reading.kind,
             expiry,
         }));

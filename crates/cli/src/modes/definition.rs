@@ -6,6 +6,7 @@
 use ochre_resp::parse::Value;
 
 use crate::connection::{field, pairs, string};
+use crate::out::is_printable;
 use crate::print::quote;
 
 /// The reason why Ochre cannot load the index that `info` describes, if there is one.
@@ -22,6 +23,7 @@ pub(super) fn notes(name: &str, info: &Value) -> Vec<String> {
     words.insert(0, name.to_owned());
 
     let command = Vec::from_iter(words.iter().map(|word| typed(word))).join(" ");
+    let name = typed(name);
     let mut notes = vec![format!(
         "If the index {name} is missing after the copy, this is its definition as far as FT.INFO shows it: FT.CREATE {command}"
     )];
@@ -33,10 +35,21 @@ pub(super) fn notes(name: &str, info: &Value) -> Vec<String> {
     notes
 }
 
-/// A word as a user types it into ochre-cli.
+/// A word as a user types it into ochre-cli. A user may also paste it into a shell, which must expand nothing.
 fn typed(word: &str) -> String {
-    let is_plain = word.chars().all(|it| it.is_alphanumeric() || "_:.-".contains(it));
-    if is_plain && !word.is_empty() { word.to_owned() } else { quote(word.as_bytes(), true) }
+    let is_plain = |it: char| it.is_alphanumeric() || "_:.-".contains(it);
+    // Between single quotes, a shell and ochre-cli agree on all other characters.
+    let is_literal = |it: char| is_printable(it) && it != '\'' && it != '\\';
+    if word.is_empty() {
+        "\"\"".to_owned()
+    } else if word.chars().all(is_plain) {
+        word.to_owned()
+    } else if word.chars().all(is_literal) {
+        format!("'{word}'")
+    } else {
+        let quoted = quote(word.as_bytes(), true);
+        quoted.replace('$', "\\x24").replace('`', "\\x60").replace('!', "\\x21")
+    }
 }
 
 /// The arguments of FT.CREATE after the index's name. `info` is a reply in RESP2.

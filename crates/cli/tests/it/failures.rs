@@ -185,6 +185,6 @@ fn every_mode_survives_any_reply() {
             (0..40).map(|_| format!("{}\r\n", parts[rng.below(parts.len() as u64) as usize])),
         );
         let ran = against(replies.as_bytes(), mode);
-        assert!(matches!(ran.code, Some(0 | 1)), "{mode} after {replies:?}: {ran:?}");
+        assert!(matches!(ran.code, Some(0..=2)), "{mode} after {replies:?}: {ran:?}");
     }
 }

@@ -3,10 +3,12 @@
 
 mod book;
 mod cluster;
+mod comparing;
 mod failures;
 mod group;
 mod group_peers;
 mod incident;
+mod input;
 mod modes;
 mod same_output;
 mod switching;

@@ -121,7 +121,8 @@ fn a_replica_under_writes_compares_as_equal() {
         });
         let ran = cli(&theirs, &format!("--compare {}", address(&ours)));
         is_over.store(true, Ordering::SeqCst);
-        ran.ends(0, &[" 0 differ"]);
+        // A key that changes all the time may not get compared.
+        ran.ends(if ran.output.contains(" 0 keep changing") { 0 } else { 2 }, &[" 0 differ"]);
     });
 }
 
