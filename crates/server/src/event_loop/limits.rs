@@ -299,7 +299,10 @@ impl EventLoop {
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
             // Only the primary knows whether a relayed client is idle or blocked.
             let is_passing = matches!(connection.phase, Phase::Waiting { .. } | Phase::Relayed(_));
-            let waits = session.is_waiting() || session.monitor || is_passing;
+            // These only receive. A link has `repl-timeout`, and is silent during a synchronization.
+            let listens =
+                session.monitor || session.info.has_flag(FLAG_PUBSUB) || is_link(&session.info);
+            let waits = session.is_waiting() || listens || is_passing;
             if timeout > 0 && idle > timeout && !waits {
                 log::verbose("Closing idle client");
                 self.close(index);

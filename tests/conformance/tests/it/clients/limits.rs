@@ -446,3 +446,41 @@ fn a_command_as_long_as_the_limit_is_refused() {
     assert_eq!(other.integer("EXISTS k"), 0);
     assert_eq!(other.info("stats", "client_query_buffer_limit_disconnections"), "1");
 }
+
+#[test]
+fn the_idle_timeout_spares_the_clients_that_only_receive() {
+    let kinds = [
+        ("PING", false),
+        ("MULTI", false),
+        ("HELLO 3;CLIENT TRACKING on BCAST", false),
+        ("SUBSCRIBE news;UNSUBSCRIBE", false),
+        ("SUBSCRIBE news", true),
+        ("HELLO 3;SUBSCRIBE news", true),
+        ("PSUBSCRIBE n*", true),
+        ("SSUBSCRIBE news", true),
+        ("MONITOR", true),
+        ("BLPOP queue 0", true),
+        ("SYNC", true),
+        ("PSYNC ? -1", true),
+    ];
+    for program in Program::ochre_and(&[crate::REDIS, Program::Valkey9]) {
+        let server = Server::start(&program, &["--timeout", "1"]);
+        let clients = kinds.map(|(lines, _)| {
+            let mut client = server.client();
+            let id = id_of(&mut client);
+            lines.split(';').for_each(|line| client.send(&ochre_testkit::line::words(line)));
+            (client, id)
+        });
+
+        let mut admin = server.client();
+        let mut last = server.client();
+        let last_id = id_of(&mut last);
+        wait_until("the idle clients are closed", || {
+            let idle = clients.iter().zip(kinds).filter(|(_, (_, stays))| !stays);
+            !idle.map(|((_, id), _)| *id).chain([last_id]).any(|id| is_connected(&mut admin, id))
+        });
+        for ((_, id), (lines, stays)) in clients.iter().zip(kinds) {
+            assert_eq!(is_connected(&mut admin, *id), stays, "{}: {lines}", server.name());
+        }
+    }
+}
