@@ -152,7 +152,8 @@ impl Acceptor {
         let cert_file = options.cert_file.as_deref().ok_or(ConfigError::NoCertificate)?;
         let key_file = options.key_file.as_deref().ok_or(ConfigError::NoKey)?;
         let mut allowed = Allowed::new(options)?;
-        let key = certified_key(cert_file, key_file, &options.key_pass, &allowed.provider)?;
+        let key =
+            certified_key(cert_file, key_file, &options.key_pass, options, &allowed.provider)?;
 
         let builder = ServerConfig::builder_with_provider(Arc::clone(&allowed.provider))
             .with_protocol_versions(&allowed.versions)
@@ -249,7 +250,7 @@ impl Connector {
 
         let config = match pair {
             (Some(cert), Some(key), pass) => {
-                let key = certified_key(cert, key, pass, &allowed.provider)?;
+                let key = certified_key(cert, key, pass, options, &allowed.provider)?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
             }
             (Some(_), None, _) => return Err(ConfigError::NoKey),
@@ -306,11 +307,14 @@ fn certified_key(
     cert_file: &Path,
     key_file: &Path,
     pass: &[u8],
+    options: &Options,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, ConfigError> {
     let bad_certificate = |error| ConfigError::Certificate(cert_file.to_owned(), error);
     let bad_key = |error| ConfigError::Key(key_file.to_owned(), error);
-    let chain = read(cert_file).and_then(|text| certificates(&text)).map_err(bad_certificate)?;
+    let mut chain =
+        read(cert_file).and_then(|text| certificates(&text)).map_err(bad_certificate)?;
+    super::chain::complete(&mut chain, &readable_authorities(options));
     let key = read(key_file).and_then(|text| private_key(&text, pass)).map_err(bad_key)?;
     CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => bad_key(PemError::WrongKey { certificate: cert_file.into() }),
@@ -355,6 +359,14 @@ fn private_key(text: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static>, PemEr
         .and_then(|info| info.decrypt(pass))
         .map_err(|error| PemError::Decryption { error: error.into() })?;
     Ok(PrivatePkcs8KeyDer::from(open.as_bytes().to_vec()).into())
+}
+
+/// The certificates of the CAs that can be read. [`authorities`] reports the others, if a peer is to be
+/// verified at all.
+fn readable_authorities(options: &Options) -> Vec<CertificateDer<'static>> {
+    let in_dir = options.ca_dir.iter().flat_map(|dir| files_of(dir)).flatten();
+    let files = options.ca_file.iter().cloned().chain(in_dir);
+    files.flat_map(|path| certificates(&read(&path)?)).flatten().collect()
 }
 
 /// Loads the trusted CAs: all from the file, and the readable ones from the directory.

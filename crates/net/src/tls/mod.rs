@@ -10,6 +10,7 @@
 //! rustls implements the protocol, using ring for cryptography. A configuration is immutable and
 //! shared by the connections that started with it; a change builds a new one.
 
+mod chain;
 mod ciphers;
 pub mod config;
 pub mod connect;

@@ -11,7 +11,7 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
 /// The `Raw` profile also accepts the overlong serial numbers that some authorities issue.
-type Certificate = CertificateInner<Raw>;
+pub(super) type Certificate = CertificateInner<Raw>;
 
 fn usable(name: &[u8]) -> Option<Vec<u8>> {
     (!name.is_empty() && !name.contains(&0)).then(|| name.to_vec())

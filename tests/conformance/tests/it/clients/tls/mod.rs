@@ -556,3 +556,14 @@ fn commands_run_after_their_client_has_gone() {
         assert_eq!(admin.shown("GET n"), format!("\"{round}000\""));
     }
 }
+
+#[test]
+fn the_intermediates_among_the_authorities_complete_the_chain() {
+    let setup = Setup::new("chain");
+    setup.write(&setup.issue_indirectly("server"));
+    let own = setup.issue("client");
+    for verifies in ["no", "yes"] {
+        let server = setup.server(&["--tls-auth-clients", verifies]);
+        setup.client(&server, Some(&own)).talk(b"PING\r\n", b"+PONG\r\n");
+    }
+}

@@ -88,6 +88,21 @@ impl Setup {
         issue(&self.authority, name, "localhost")
     }
 
+    /// Issues a certificate for `name` through two intermediates, which only `ca.crt` gets.
+    pub(super) fn issue_indirectly(&self, name: &str) -> Identity {
+        let intermediate = |name: &str, issuer: &CertifiedIssuer<'static, KeyPair>| {
+            let mut params = CertificateParams::default();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.distinguished_name.push(DnType::CommonName, name);
+            CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), issuer).unwrap()
+        };
+        let upper = intermediate("upper", &self.authority);
+        let lower = intermediate("lower", &upper);
+        fs::write(self.dir.join("ca.crt"), self.authority.pem() + &upper.pem() + &lower.pem())
+            .unwrap();
+        issue(&lower, name, "localhost")
+    }
+
     /// Writes a certificate and its key into the directory, under its name.
     pub(crate) fn write(&self, identity: &Identity) {
         let path = |end: &str| self.dir.join(format!("{}.{end}", identity.name));
