@@ -3,6 +3,7 @@
 //!
 //! * [`vm`]: one interpreter: compiling, running, limits; commands go out through [`Host`];
 //! * [`state`]: the random numbers and the settings of `cjson`, which all interpreters share;
+//! * [`resident`]: the one interpreter of the libraries that change their own variables;
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
 //! * `source`: the parser of Lua 5.1, and the only way to Luau's compiler;
@@ -31,6 +32,7 @@ mod luau;
 mod numbers;
 pub mod proof;
 mod random;
+pub mod resident;
 pub mod shebang;
 mod source;
 pub mod state;

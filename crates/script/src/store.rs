@@ -182,6 +182,8 @@ pub struct Library {
     pub code: Vec<u8>,
     /// The library's functions, in registration order.
     pub functions: Vec<Arc<FunctionFacts>>,
+    /// The library may change its own variables, so it runs in [`crate::resident`].
+    pub has_state: bool,
 }
 
 /// The registry of loaded function libraries.
@@ -320,6 +322,7 @@ mod tests {
         Library {
             name: name.to_owned(),
             code: Vec::new(),
+            has_state: false,
             functions: functions.iter().map(facts).collect(),
         }
     }

@@ -170,7 +170,7 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
         let call = Call {
             kind: Kind::Function,
             name: facts.name.as_bytes(),
-            function: &callable.function,
+            code: callable.code(),
             script: running::admit(cx, row, args, Some(facts.flags))?,
             mode: &facts.mode,
             keys,
@@ -187,18 +187,19 @@ fn build(cx: &Context<'_>, local: &Local, source: &[u8]) -> Result<Library> {
     let (name, code) = shebang::library(source).map_err(ReplyError::new)?;
     let registered = local.load(source)?;
     let proof = proof::of_library(code, &local::lookup(cx.engine));
+    let with_state = proof::of_library_with_state(code).map(Arc::new);
     let functions = registered
         .into_iter()
         .map(|function| {
             Arc::new(FunctionFacts {
-                mode: Mode::new(proof.of(&function.name)),
+                mode: Mode::new(with_state.clone().unwrap_or_else(|| proof.of(&function.name))),
                 name: function.name,
                 description: function.description,
                 flags: function.flags,
             })
         })
         .collect();
-    Ok(Library { name, code: source.to_vec(), functions })
+    Ok(Library { name, code: source.to_vec(), functions, has_state: with_state.is_some() })
 }
 
 /// Changes the libraries and logs the command. The command is exclusive, so no function runs, and the
@@ -456,6 +457,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn copy_of(library: &Library) -> Library {
     Library {
+        has_state: library.has_state,
         name: library.name.clone(),
         code: library.code.clone(),
         functions: library.functions.clone(),

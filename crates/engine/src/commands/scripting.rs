@@ -249,7 +249,7 @@ fn run(
     let call = Call {
         kind: Kind::Script,
         name: &script.sha,
-        function: &chunk.function,
+        code: local::Code::Local(&chunk.function),
         script: running::admit(cx, row, command, script.flags)?,
         mode: &script.mode,
         keys,

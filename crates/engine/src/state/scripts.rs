@@ -11,10 +11,12 @@ use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
 use ochre_keyspace::admission::Obstacle;
 use ochre_os::sync::{Mutex, MutexGuard};
+use ochre_resp::Reply;
+use ochre_script::resident::{Job, Resident};
 use ochre_script::shebang;
 use ochre_script::state::State;
 use ochre_script::store::{Libraries, Scripts};
-use ochre_script::vm::Entry;
+use ochre_script::vm::{Done, Entry, Host};
 
 use crate::state::registry::Row;
 
@@ -84,6 +86,8 @@ pub struct ScriptEngine {
     libraries: Mutex<Libraries>,
     /// The random numbers and the settings of `cjson`, for all interpreters.
     pub(crate) state: Arc<State>,
+    /// The interpreter of the libraries with state, from the first call on. A call takes it out.
+    resident: Mutex<Option<Resident>>,
     /// Incremented by SCRIPT FLUSH, which makes each thread recreate its interpreter.
     epoch: AtomicU64,
     /// The libraries' epoch, readable without the lock.
@@ -103,6 +107,7 @@ impl ScriptEngine {
     pub(crate) fn free(&self) {
         *self.scripts.lock() = Scripts::default();
         *self.libraries.lock() = Libraries::default();
+        *self.resident.lock() = None;
     }
 
     pub(crate) fn new(loops: usize) -> Self {
@@ -110,6 +115,7 @@ impl ScriptEngine {
             scripts: Mutex::default(),
             libraries: Mutex::default(),
             state: Arc::default(),
+            resident: Mutex::default(),
             epoch: AtomicU64::new(0),
             library_epoch: AtomicU64::new(0),
             slow_count: AtomicU32::new(0),
@@ -134,7 +140,34 @@ impl ScriptEngine {
         let mut libraries = self.libraries();
         let result = change(&mut libraries);
         self.library_epoch.store(libraries.epoch, Ordering::Release);
+        let needs_resident = libraries.iter().any(|library| library.has_state);
+        drop(libraries);
+
+        if !needs_resident {
+            *self.resident.lock() = None;
+        }
         result
+    }
+
+    /// Runs a function of a library with state. The caller is in exclusive mode, so no other does.
+    pub(crate) fn run_resident(
+        &self,
+        host: &mut impl Host,
+        job: Job,
+        reply: &mut Reply<'_>,
+    ) -> Done {
+        let kept = self.resident.lock().take();
+        match kept.map_or_else(|| Resident::start(Arc::clone(&self.state)), Ok) {
+            Ok(mut resident) => {
+                let done = resident.run(host, job, reply);
+                *self.resident.lock() = Some(resident);
+                done
+            }
+            Err(error) => {
+                let text = format!("ERR no thread for the Lua interpreter: {error}").into_bytes();
+                Done::Failed { text, counted: false }
+            }
+        }
     }
 
     /// Discards all libraries.
@@ -319,10 +352,12 @@ impl ScriptEngine {
             let scripts = self.scripts();
             (scripts.len(), scripts.bytes(), scripts.evicted)
         };
+        let resident_bytes = self.resident.lock().as_ref().map_or(0, Resident::used_memory);
         let libraries = self.libraries();
         let (library_count, functions) = libraries.counts();
         ScriptFacts {
-            interpreter_bytes: self.memory.iter().map(|m| m.load(Ordering::Relaxed)).sum(),
+            interpreter_bytes: resident_bytes
+                + self.memory.iter().map(|m| m.load(Ordering::Relaxed)).sum::<usize>(),
             scripts,
             script_bytes,
             evicted,

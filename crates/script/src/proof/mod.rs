@@ -20,6 +20,7 @@
 //! Costs: O(text), once for each script or library.
 
 mod facts;
+mod state;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,6 +57,7 @@ const UNREADABLE: &str = "the analysis cannot follow this code";
 const UNKNOWN_NAME: &str = "the name of the command is not known";
 const LOOSE: &str = "the command may use keys that it does not name in fixed places";
 const UNDECLARED: &str = "a key of the command is not known to be a declared key";
+const HAS_STATE: &str = "the library may change its own variables";
 
 /// The analysis' result for a script or function.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,6 +143,16 @@ pub fn of_library(code: &[u8], lookup: Lookup<'_, '_>) -> LibraryProof {
     LibraryProof(Analysis::new(code, Entry::Function, lookup).and_then(|it| it.prove_functions()))
 }
 
+/// The result for all functions of a library that may change its own variables; `None` for any other
+/// library. Such functions take turns in one interpreter: see [`crate::resident`].
+pub fn of_library_with_state(code: &[u8]) -> Option<Proof> {
+    let line = match source::tree_of(code) {
+        Ok(chunk) => Lines::new(code).of(state::check(&chunk).err()?),
+        Err(line) => line,
+    };
+    Some(Proof(Err(ProofError { line, reason: HAS_STATE })))
+}
+
 /// A parsed text.
 struct Analysis<'t, 'l, 's> {
     facts: Facts<'t>,
@@ -152,16 +164,23 @@ struct Analysis<'t, 'l, 's> {
 struct Lines(Vec<usize>);
 
 impl Lines {
-    /// The line on which a part of the text begins.
+    fn new(code: &[u8]) -> Self {
+        let breaks = memchr::memchr_iter(b'\n', code).take(LINES_MAX);
+        Self(breaks.map(|at| code.as_ptr().addr() + at).collect())
+    }
+
+    /// The line on which a part of the text begins; 1 for an empty one.
     fn of(&self, part: &[u8]) -> usize {
+        if part.is_empty() {
+            return 1;
+        }
         1 + self.0.partition_point(|end| *end < part.as_ptr().addr())
     }
 }
 
 impl<'t, 'l, 's> Analysis<'t, 'l, 's> {
     fn new(code: &'t [u8], entry: Entry, lookup: Lookup<'l, 's>) -> Result<Self, ProofError> {
-        let breaks = memchr::memchr_iter(b'\n', code).take(LINES_MAX);
-        let lines = Lines(breaks.map(|at| code.as_ptr().addr() + at).collect());
+        let lines = Lines::new(code);
         let unreadable = |line| ProofError { line, reason: UNREADABLE };
         let chunk = source::tree_of(code).map_err(unreadable)?;
         let facts = facts::collect(&chunk, entry).map_err(|name| unreadable(lines.of(name)))?;

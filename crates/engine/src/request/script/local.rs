@@ -3,7 +3,8 @@
 //! The interpreter belongs to the thread (an interpreter cannot move between threads, a loop's
 //! state can), and is made when the first script arrives. Compiled scripts are kept by their SHA1
 //! and checked against the shared store by one flag; new libraries are loaded when their epoch has
-//! changed. A running script takes ownership of the interpreter, which prevents reentry.
+//! changed. A running script takes ownership of the interpreter, which prevents reentry. A library that
+//! may change its own variables is not loaded here: see [`ochre_script::resident`].
 //!
 //! An interpreter's memory does not count towards `maxmemory`.
 
@@ -14,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ochre_base::compat::Compat;
 use ochre_base::memory::Uncounted;
 use ochre_base::token::{Budget, Narrowed};
 use ochre_command::spec::CommandSpec;
@@ -56,11 +58,28 @@ pub(crate) struct Chunk {
     pub(crate) function: Function,
 }
 
-/// A library function loaded into this thread's interpreter.
+/// A library function that this thread can call.
 #[derive(Debug)]
 pub(crate) struct Callable {
     pub(crate) facts: Arc<FunctionFacts>,
-    pub(crate) function: Function,
+    library: Arc<Library>,
+    /// The function in this thread's interpreter; `None` if its library has state.
+    function: Option<Function>,
+}
+
+impl Callable {
+    pub(crate) fn code(&self) -> Code<'_> {
+        self.function.as_ref().map_or(Code::Resident(&self.library, &self.facts), Code::Local)
+    }
+}
+
+/// The code of a script or function, by the interpreter that runs it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Code<'a> {
+    /// The interpreter of this thread.
+    Local(&'a Function),
+    /// The one interpreter of the libraries with state. The call must be exclusive.
+    Resident(&'a Arc<Library>, &'a Arc<FunctionFacts>),
 }
 
 /// A thread's interpreter with its compiled scripts and functions.
@@ -75,7 +94,7 @@ pub(crate) struct Local {
     functions: HashMap<String, Rc<Callable>>,
     /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
-    limits: Limits,
+    pub(crate) limits: Limits,
     size: Uncounted,
 }
 
@@ -136,17 +155,21 @@ pub(crate) fn lookup(
     }
 }
 
+/// The server's identity as scripts see it.
+pub(crate) fn constants(compat: Compat) -> Constants {
+    Constants {
+        version: compat.redis_version(),
+        server_name: "ochre",
+        server_version: version::OCHRE,
+        compat,
+    }
+}
+
 impl Local {
     fn new(cx: &Context<'_>) -> Result<Self> {
-        // The server's identity as scripts see it.
-        let constants = Constants {
-            version: cx.runtime().settings.compat.redis_version(),
-            server_name: "ochre",
-            server_version: version::OCHRE,
-            compat: cx.runtime().settings.compat,
-        };
-        let vm = Vm::new(&constants, Arc::clone(&cx.engine.scripts.state))
-            .map_err(|text| ReplyError::new(format!("ERR no Lua interpreter: {text}")))?;
+        let vm =
+            Vm::new(&constants(cx.runtime().settings.compat), Arc::clone(&cx.engine.scripts.state))
+                .map_err(|text| ReplyError::new(format!("ERR no Lua interpreter: {text}")))?;
         Ok(Self {
             engine: cx.engine,
             epoch: cx.engine.scripts.epoch(),
@@ -234,12 +257,6 @@ impl Local {
         self.functions.get(&name.to_ascii_lowercase()).cloned()
     }
 
-    /// Resets the locals of all libraries. A preempted function may have left its own half changed.
-    pub(crate) fn unload_libraries(&mut self) {
-        self.functions.clear();
-        self.library_epoch = None;
-    }
-
     fn load_libraries(&mut self) {
         let (epoch, all): (u64, Vec<Arc<Library>>) = {
             let libraries = self.engine.scripts.libraries();
@@ -263,6 +280,11 @@ impl Local {
         drop(old);
 
         for library in changed {
+            if library.has_state {
+                library.functions.iter().for_each(|facts| self.add_function(&library, facts, None));
+                continue;
+            }
+
             // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
             let _unlimited = Budget::unlimited();
             let mut loaded = self.load(&library.code);
@@ -283,12 +305,21 @@ impl Local {
             for function in registered {
                 let facts = library.functions.iter().find(|facts| facts.name == function.name);
                 if let Some(facts) = facts {
-                    let callable =
-                        Callable { facts: Arc::clone(facts), function: function.callback };
-                    self.functions.insert(facts.name.to_ascii_lowercase(), Rc::new(callable));
+                    self.add_function(&library, facts, Some(function.callback));
                 }
             }
         }
+    }
+
+    fn add_function(
+        &mut self,
+        library: &Arc<Library>,
+        facts: &Arc<FunctionFacts>,
+        function: Option<Function>,
+    ) {
+        let callable =
+            Callable { facts: Arc::clone(facts), library: Arc::clone(library), function };
+        self.functions.insert(facts.name.to_ascii_lowercase(), Rc::new(callable));
     }
 
     /// Runs a library's code and returns its functions.

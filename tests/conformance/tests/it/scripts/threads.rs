@@ -147,3 +147,87 @@ fn an_interpreter_does_not_keep_the_large_arguments_of_its_last_script() {
     let bytes: usize = client.info("memory", "used_memory_vm_total").parse().unwrap();
     assert!(bytes < 1 << 20, "{bytes}");
 }
+
+const COUNTERS: &str = "#!lua name=counters
+    local calls, seen = 0, {}
+    redis.register_function('count', function() calls = calls + 1 return calls end)
+    redis.register_function('note', function(keys, args)
+        table.insert(seen, args[1])
+        redis.call('SET', keys[1], table.concat(seen))
+        return {redis.call('GET', keys[1]), redis.pcall('INCR', keys[1]), redis.acl_check_cmd('GET', 'k')}
+    end)
+    redis.register_function('fail', function(keys) calls = calls + 100 redis.call('LPOP', keys[1]) end)
+    redis.register_function('spin', function() while true do end end)
+    redis.register_function('flood', function()
+        local text, all = string.rep('x', 1e6), {}
+        for i = 1, 1e4 do all[i] = text .. i end
+    end)";
+
+#[test]
+fn all_clients_share_the_variables_of_a_library() {
+    let server = four_loops();
+    server.client().cmd(&["FUNCTION", "LOAD", COUNTERS]);
+    let counts = at_once(
+        8,
+        || server.client(),
+        |_, mut client| Vec::from_iter((0..50).map(|_| client.integer("FCALL count 0"))),
+    );
+    assert_eq!(BTreeSet::from_iter(counts.concat()), BTreeSet::from_iter(1..=400));
+
+    let constant = "#!lua name=constant
+        local limits = {low = 1}
+        redis.register_function('low', function() return limits.low end)";
+    let mut client = server.client();
+    client.cmd(&["FUNCTION", "LOAD", constant]);
+    let exclusive = client.shown("SCRIPT EXPLAIN");
+    assert!(
+        exclusive.contains("its own variables") && !exclusive.contains("\"low\""),
+        "{exclusive}"
+    );
+}
+
+#[test]
+fn the_variables_of_a_library_last_as_long_as_in_redis() {
+    let mut pair = redis_pair(&[]);
+    let load: &[&str] = &["FUNCTION", "LOAD", "REPLACE", COUNTERS];
+    let other = "#!lua name=other\nlocal n = 0 redis.register_function('f', function() n = 1 end)";
+    let commands: [&[&str]; _] = [
+        load,
+        &["FCALL", "note", "1", "k", "a"],
+        &["FCALL", "fail", "1", "k"],
+        &["SCRIPT", "FLUSH"],
+        &["FUNCTION", "LOAD", other],
+        &["FCALL", "f", "0"],
+        &["FLUSHALL"],
+        load,
+    ];
+    for command in commands {
+        pair.run(command, &[]);
+        pair.script(
+            "FCALL count 0
+            b: FCALL count 0
+            c: FCALL note 1 k c
+            MULTI
+            FCALL count 0
+            FCALL note 1 k m
+            EXEC",
+        );
+    }
+    pair.finish();
+}
+
+#[test]
+fn a_library_keeps_its_variables_when_a_function_is_stopped() {
+    let limits = ["--busy-reply-threshold", "1", "--script-memory-limit", "32mb"];
+    let server = Server::ochre(&limits);
+    let mut client = server.client();
+    let mut slow = server.client();
+    client.cmd(&["FUNCTION", "LOAD", COUNTERS]);
+    assert_eq!(client.integer("FCALL count 0"), 1);
+
+    slow.send(&["FCALL", "spin", "0"]);
+    ochre_testkit::raw::wait_until("it is killed", || client.shown("FUNCTION KILL") == "OK");
+    assert!(show(&slow.reply()).contains("killed"));
+    assert!(client.shown("FCALL flood 0").contains("not enough memory"));
+    assert_eq!(client.integer("FCALL count 0"), 2);
+}

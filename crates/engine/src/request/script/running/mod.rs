@@ -35,9 +35,10 @@ use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_resp::{Output, Protocol};
+use ochre_script::resident::Job;
+use ochre_script::shebang;
 use ochre_script::store::Mode;
 use ochre_script::vm::{Callee, Done, Entry};
-use ochre_script::{Function, shebang};
 use smallvec::SmallVec;
 
 use self::watch::ScriptWatch;
@@ -49,7 +50,7 @@ use crate::request::admit::{self, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
-use crate::request::script::local::{Local, lookup};
+use crate::request::script::local::{Code, Local, constants, lookup};
 use crate::request::{self, detach, replayed, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
@@ -84,7 +85,7 @@ pub(crate) struct Call<'a> {
     pub(crate) kind: Kind,
     /// The script's name in error texts.
     pub(crate) name: &'a [u8],
-    pub(crate) function: &'a Function,
+    pub(crate) code: Code<'a>,
     pub(crate) script: ScriptState,
     pub(crate) mode: &'a Mode,
     pub(crate) keys: &'a [&'a [u8]],
@@ -239,14 +240,26 @@ pub(crate) fn run(
         Kind::Script => Entry::Script,
         Kind::Function => Entry::Function,
     };
-    let (state, done) = local.vm.run(
-        state,
-        call.function,
-        Callee { entry, name: call.name },
-        call.keys,
-        call.args,
-        &mut reply,
-    );
+    let (state, done) = match call.code {
+        Code::Local(function) => {
+            let callee = Callee { entry, name: call.name };
+            local.vm.run(state, function, callee, call.keys, call.args, &mut reply)
+        }
+        Code::Resident(library, function) => {
+            debug_assert!(state.locked.is_exclusive(), "calls of one interpreter take turns");
+            let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
+            let job = Job {
+                library: Arc::clone(library),
+                function: Arc::clone(function),
+                keys: owned(call.keys),
+                args: owned(call.args),
+                constants: constants(local.vm.compat()),
+                limits: local.limits,
+            };
+            let done = engine.scripts.run_resident(&mut state, job, &mut reply);
+            (Some(state), done)
+        }
+    };
 
     // The interpreter returns the state, whatever the script did.
     let Some(mut state) = state else { return Ok(()) };
@@ -296,9 +309,6 @@ pub(crate) fn run(
     }
 
     if token::must_restart() && !cx.worker.is_abandoned {
-        if call.kind == Kind::Function {
-            local.unload_libraries();
-        }
         return Err(admit::restart(cx, start, scope));
     }
 
