@@ -5,7 +5,7 @@
 //! - [`save`]: encodes a value or a key's whole record;
 //! - [`writer`]: writes a file, record by record, to any sink;
 //! - [`load`]: decodes a value of any published version of either family;
-//! - `idempotence`: a stream's deduplication state;
+//! - `idempotence`: a stream's deduplication state; `stream_extras`: what else its older types lack;
 //! - [`reader`]: reads a file, item by item, from any [`std::io::Read`], or as raw records for
 //!   other threads to decode;
 //! - [`mod@dump`]: the payloads of DUMP and RESTORE.
@@ -32,6 +32,7 @@ pub mod reader;
 pub mod record;
 pub mod save;
 mod skip;
+mod stream_extras;
 pub mod writer;
 
 pub use dump::{dump, restore};

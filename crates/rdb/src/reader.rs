@@ -25,7 +25,7 @@ use crate::load::{self, ENVELOPE_BYTES, Input, LoadedValue, Templates, template}
 use crate::module;
 use crate::record::{KeyMeta, ValueRef};
 use crate::save::save_value;
-use crate::skip;
+use crate::{skip, stream_extras};
 
 /// The first RDB version with a checksum.
 const FIRST_WITH_CHECKSUM: u16 = 5;
@@ -376,6 +376,7 @@ impl<R: Read> RdbReader<R> {
     fn step(&mut self) -> Result<Option<Item>> {
         let mut meta = KeyMeta::default();
         let mut seen = None;
+        let mut extras = None;
         if self.over {
             return Ok(Some(Item::End));
         }
@@ -397,19 +398,26 @@ impl<R: Read> RdbReader<R> {
                 opcode::AUX => {
                     self.stage = Stage::Fact;
                     let name = input.string()?;
-                    if name != idempotence::NAME {
-                        let value = input.string()?;
-                        return Ok(Some(Item::Aux { name, value }));
+                    let value = input.string()?;
+                    match &name[..] {
+                        idempotence::NAME => seen = Some(idempotence::read(&value)?),
+                        stream_extras::NAME => extras = Some(value),
+                        _ => return Ok(Some(Item::Aux { name, value })),
                     }
-                    seen = Some(idempotence::read(&input.string()?)?);
                 }
                 fact @ opcode::BLESSED.. => return self.fact(fact).map(Some),
-                kind => return self.key(kind, meta, seen),
+                kind => return self.key(kind, meta, seen, extras.as_deref()),
             }
         }
     }
 
-    fn key(&mut self, kind: u8, meta: KeyMeta, seen: Option<Idempotence>) -> Result<Option<Item>> {
+    fn key(
+        &mut self,
+        kind: u8,
+        meta: KeyMeta,
+        seen: Option<Idempotence>,
+        extras: Option<&[u8]>,
+    ) -> Result<Option<Item>> {
         self.stage = Stage::Key;
         self.kind = Some(kind);
         let key = self.input.string()?;
@@ -426,6 +434,11 @@ impl<R: Read> RdbReader<R> {
                         return Err(idempotence::MISPLACED);
                     };
                     *stream.idempotence_mut() = seen;
+                }
+                if let Some(extras) = extras
+                    && let LoadedValue::Whole(Value::Stream(stream)) = &mut value
+                {
+                    stream_extras::apply(extras, &key, stream)?;
                 }
                 Ok(Some(Item::Key(Loaded { key, value, meta })))
             }
@@ -506,7 +519,7 @@ impl<R: Read> RdbReader<R> {
                 opcode::AUX => {
                     self.stage = Stage::Fact;
                     let name = input.string()?;
-                    if name != idempotence::NAME {
+                    if name != idempotence::NAME && name != stream_extras::NAME {
                         return Ok(Walked::Aux(name));
                     }
                     input.skip_string()?;

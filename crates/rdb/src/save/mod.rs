@@ -44,7 +44,6 @@ use ochre_types::module::ModuleValue;
 use ochre_types::packed::Entry;
 
 use crate::format::{Dialect, kind, opcode};
-use crate::idempotence;
 use crate::record::{KeyMeta, ValueRef};
 
 /// Length of the longest 32-bit integer text.
@@ -63,10 +62,8 @@ pub fn encode_key(
     meta: &KeyMeta,
     dialect: &Dialect,
 ) {
-    if let ValueRef::Stream(stream) = value
-        && let Some(seen) = stream.idempotence()
-    {
-        idempotence::put(out, seen, dialect);
+    if let ValueRef::Stream(stream) = value {
+        stream::put_aux_fields(out, key, &stream.head(), dialect);
     }
     put_meta(out, meta);
     put_keyed(out, key, value, dialect);

@@ -21,7 +21,8 @@
 //! Raw 16-byte IDs are big-endian. Every pending entry has to belong to a consumer, or Redis and
 //! Valkey reject the file. Unowned entries (XNACK) are therefore assigned to an unnamed placeholder
 //! consumer ([`PLACEHOLDER_CONSUMER`]), which loading removes again. Deduplication state (XADD IDMP) is
-//! written before the record, see [`crate::idempotence`].
+//! written before the record, see [`crate::idempotence`]. So is what STREAM_1 and STREAM_2 lack, see
+//! [`crate::stream_extras`].
 
 use ochre_types::capture::{GroupHead, StreamHead};
 use ochre_types::stream::{Block, Group, Pending, Stream, StreamId};
@@ -37,12 +38,21 @@ pub(crate) const PLACEHOLDER_CONSUMER: &[u8] = b"";
 pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, dialect: &Dialect) -> u8 {
     put_len(out, stream.blocks().len() as u64);
     stream.blocks().for_each(|block| put_block(out, block, dialect));
-    put_tail(out, &stream.head(), dialect);
-    for (name, group) in stream.groups() {
-        put_group_head(out, &group.head(name), dialect);
+    let head = stream.head();
+    put_tail(out, &head, dialect);
+    for (group_head, (_, group)) in head.group_heads.iter().zip(stream.groups()) {
+        put_group_head(out, group_head, dialect);
         put_group(out, group, dialect);
     }
     dialect.stream_kind()
+}
+
+/// Appends the aux fields that precede a stream's record in a file.
+pub(super) fn put_aux_fields(out: &mut Vec<u8>, key: &[u8], head: &StreamHead, dialect: &Dialect) {
+    if let Some(seen) = &head.idempotence {
+        crate::idempotence::put(out, seen, dialect);
+    }
+    crate::stream_extras::put(out, key, head, dialect);
 }
 
 /// Appends a block.

@@ -90,6 +90,8 @@ pub struct StreamHead {
     pub entries_added: u64,
     /// The producers' deduplication state, shared with the stream (copy on write).
     pub idempotence: Option<Arc<Idempotence>>,
+    /// The groups, in the order of their names. A file needs some of their facts before the stream.
+    pub group_heads: Arc<[GroupHead]>,
 }
 
 /// A group of a stream without its pending entries.

@@ -290,6 +290,7 @@ impl Stream {
             max_deleted_id: self.max_deleted_id,
             entries_added: self.entries_added,
             idempotence: self.idempotence.clone(),
+            group_heads: self.groups().map(|(name, group)| group.head(name)).collect(),
         }
     }
 

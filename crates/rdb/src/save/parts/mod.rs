@@ -15,12 +15,11 @@ use ochre_types::stream::{ConsumerId, Pending, StreamId};
 
 use super::collection::put_page;
 use super::stream::{
-    ConsumerTimes, PLACEHOLDER_CONSUMER, put_block, put_consumer, put_group_head, put_pending,
-    put_tail,
+    ConsumerTimes, PLACEHOLDER_CONSUMER, put_aux_fields, put_block, put_consumer, put_group_head,
+    put_pending, put_tail,
 };
 use super::{put_len, put_meta, put_string};
 use crate::format::{Dialect, Family, kind};
-use crate::idempotence;
 use crate::record::KeyMeta;
 
 /// Encodes the record of a key whose value a snapshot copies incrementally.
@@ -93,8 +92,8 @@ impl PartsEncoder {
             }
         };
 
-        if let Head::Stream(StreamHead { idempotence: Some(seen), .. }) = head {
-            idempotence::put(out, seen, dialect);
+        if let Head::Stream(head) = head {
+            put_aux_fields(out, key, head, dialect);
         }
         put_meta(out, meta);
         out.push(kind);

@@ -1,6 +1,7 @@
 //! Consumer groups of streams: R1.3.
 
-use ochre_testkit::{Program, Value};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::support::debug_server;
 use crate::{check, check_with};
@@ -406,4 +407,51 @@ fn a_group_has_never_read_more_entries_than_were_added() {
         XINFO GROUPS s ==> [["name", "g", "consumers", (int) 1, "pending", (int) 0, "last-delivered-id", "2-0", "entries-read", (int) 2, "lag", (int) 0]]
         "#,
     );
+}
+
+/// The counters of the stream `s` and of its group, and the times of its consumers.
+fn facts_of_stream(client: &mut Client) -> String {
+    let all = client.shown("XINFO STREAM s FULL COUNT 1");
+    assert!(all.contains("active-time") && all.contains("entries-read"), "{all}");
+    all
+}
+
+#[test]
+fn a_restart_changes_no_counter_or_time_of_a_stream() {
+    // An empty snapshot of Redis 6.2 makes the server write that format.
+    let of_redis_6 = b"REDIS0009\xFA\x09redis-ver\x056.2.0\xFF\0\0\0\0\0\0\0\0";
+    // A large stream is saved in parts.
+    for (first_file, entries) in [(None, 5), (Some(of_redis_6), 5), (Some(of_redis_6), 30_000)] {
+        let dir = TempDir::new("stream-restart");
+        if let Some(bytes) = first_file {
+            std::fs::write(dir.join("dump.rdb"), bytes).unwrap();
+        }
+        let start = || {
+            let server = Server::ochre(&["--dir", dir.path().to_str().unwrap()]);
+            let mut client = server.client();
+            let is_loaded = || client.info("persistence", "loading") == "0";
+            wait_until("it is loaded", is_loaded);
+            (server, client)
+        };
+
+        let (server, mut client) = start();
+        let fill = format!("for n = 1, {entries} do redis.call('XADD', 's', n, 'field', n) end");
+        client.cmd(&["EVAL", &fill, "0"]);
+        for line in [
+            "XGROUP CREATE s g 0",
+            "XREADGROUP GROUP g reader COUNT 3 STREAMS s >",
+            "XGROUP CREATECONSUMER s g never",
+            "XDEL s 2",
+        ] {
+            assert_eq!(client.line(line).error(), None, "{line}");
+        }
+        let before = facts_of_stream(&mut client);
+        client.ok("SAVE");
+        drop(server);
+
+        let magic = if first_file.is_some() { b"REDIS0009" } else { b"REDIS0010" };
+        assert!(std::fs::read(dir.join("dump.rdb")).unwrap().starts_with(magic));
+        let (_server, mut client) = start();
+        assert_eq!(facts_of_stream(&mut client), before);
+    }
 }
