@@ -15,6 +15,12 @@ pub struct ModuleSettings {
     pub expansions_max: usize,
     /// Largest offset and count in LIMIT of FT.SEARCH.
     pub results_max: usize,
+    /// Maximum number of rows that FT.AGGREGATE returns.
+    pub rows_max: usize,
+    /// Milliseconds for which an aggregation's cursor may be idle.
+    pub cursor_idle_max_ms: i64,
+    /// The scorer of queries that name none: a position in [`SCORERS`].
+    pub scorer: u8,
     /// The score at which BM25STD.TANH gives tanh(1), from 1 to 10,000.
     pub tanh_factor: u16,
     /// The retention period of a new series that names none, in milliseconds; 0 keeps all samples.
@@ -52,15 +58,31 @@ pub struct ModuleSettings {
 pub const DUPLICATE_POLICIES: &[(&str, i64)] =
     &[("block", 0), ("last", 1), ("first", 2), ("min", 3), ("max", 4), ("sum", 5)];
 
+/// The names of the scorers of a search, each with its position. The first is the default.
+pub const SCORERS: &[(&str, i64)] = &[
+    ("BM25STD", 0),
+    ("BM25STD.NORM", 1),
+    ("BM25STD.TANH", 2),
+    ("BM25", 3),
+    ("TFIDF", 4),
+    ("TFIDF.DOCNORM", 5),
+    ("DISMAX", 6),
+    ("DOCSCORE", 7),
+    ("HAMMING", 8),
+];
+
 impl Default for ModuleSettings {
     fn default() -> Self {
         Self {
             query_timeout_ms: 500,
-            fails_on_timeout: false,
+            fails_on_timeout: true,
             dialect: 1,
             prefix_min: 2,
             expansions_max: 200,
             results_max: 1_000_000,
+            rows_max: usize::MAX,
+            cursor_idle_max_ms: 300_000,
+            scorer: 0,
             tanh_factor: 4,
             retention_ms: 0,
             duplicate_policy: 0,

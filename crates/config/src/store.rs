@@ -190,10 +190,6 @@ impl Config {
         matches!(self.value(const { id("group-peers") }), Value::List(peers) if !peers.is_empty())
     }
 
-    pub(crate) fn set_default(&mut self, id: Id, value: Value) {
-        self.defaults[id.index()] = value;
-    }
-
     /// Whether a directive has its default.
     pub fn is_default(&self, id: Id) -> bool {
         self.value(id) == self.default_value(id)

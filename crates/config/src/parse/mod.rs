@@ -187,15 +187,6 @@ fn load_as(
     };
     loader.text(text, None)?;
 
-    // In a cluster, a result must not be partial unless the user has asked for that.
-    if loader.config.boolean(const { crate::table::id("cluster-enabled") }) {
-        let fail = Value::Int(1);
-        if !loader.seen.contains(&TIMEOUT_POLICY) {
-            loader.config.replace(TIMEOUT_POLICY, fail.clone());
-        }
-        loader.config.set_default(TIMEOUT_POLICY, fail);
-    }
-
     for (id, value) in &crate::store::DEFAULTS_WITH_PEERS {
         if loader.config.has_peers() && !loader.seen.contains(id) {
             loader.config.replace(*id, value.clone());
@@ -232,7 +223,6 @@ impl<T: Into<Cow<'static, str>>> From<T> for Wrong {
     }
 }
 
-const TIMEOUT_POLICY: Id = crate::table::id("search-on-timeout");
 const BAD_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
 

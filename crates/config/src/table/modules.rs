@@ -5,7 +5,7 @@
 //!
 //! Source: the configuration pages of these modules on redis.io.
 
-use ochre_base::module_settings::{DUPLICATE_POLICIES, ModuleSettings};
+use ochre_base::module_settings::{DUPLICATE_POLICIES, ModuleSettings, SCORERS};
 
 use super::{INT_MAX, Id, NAMES, count, id, number};
 use crate::directive::{Directive, Kind, row};
@@ -22,7 +22,7 @@ const fn tuning(name: &'static str, kind: Kind, default: &'static str) -> Direct
 /// A directive that would change which documents a query finds.
 const fn analysis(name: &'static str, kind: Kind, default: &'static str) -> Directive {
     row(name, kind, default, "Changes how text is indexed or scored.")
-        .inert("the default applies, so results may differ from those of Redis")
+        .later("another analysis of text")
 }
 
 pub(super) const ROWS: &[Directive] = &[
@@ -35,8 +35,8 @@ pub(super) const ROWS: &[Directive] = &[
     row(
         "search-on-timeout",
         Kind::Choice(&[("return", 0), ("fail", 1), ("return-strict", 2), ("return_strict", 3)]),
-        "return",
-        "Whether a query that times out returns partial results or an error. In a cluster, the default is `fail`.",
+        "fail",
+        "Whether a query that times out returns partial results or an error.",
     ),
     row("search-default-dialect", number(1, 4), "1", "Default query dialect."),
     row(
@@ -62,16 +62,14 @@ pub(super) const ROWS: &[Directive] = &[
         "search-max-aggregate-results",
         number(-1, i64::MAX),
         "-1",
-        "Maximum count in LIMIT of FT.AGGREGATE.",
-    )
-    .inert("`command-memory-limit` bounds an aggregation"),
+        "Maximum number of rows that FT.AGGREGATE returns, and count in its LIMIT; -1 for no limit.",
+    ),
     row(
         "search-cursor-max-idle",
         count(1, i64::MAX, "ms"),
         "300000",
         "Maximum idle time of an aggregation cursor.",
-    )
-    .inert("a cursor may be idle for five minutes at most"),
+    ),
     tuning("search-bg-index-sleep-duration-us", ANY, "1"),
     tuning("search-bg-index-sleep-gap", ANY, "100"),
     tuning("search-conn-per-shard", ANY, "0"),
@@ -107,7 +105,12 @@ pub(super) const ROWS: &[Directive] = &[
         "4",
         "The number by which the scorer BM25STD.TANH divides a score before it applies tanh.",
     ),
-    analysis("search-default-scorer", Kind::Text, "BM25STD"),
+    row(
+        "search-default-scorer",
+        Kind::Choice(SCORERS),
+        "BM25STD",
+        "The scorer of queries that name none. Unless `compat` is Redis 8, TFIDF replaces the default.",
+    ),
     analysis("search-ext-load", Kind::Text, ""),
     analysis("search-friso-ini", Kind::Text, ""),
     analysis("search-min-phonetic-term-len", ANY, "3"),
@@ -268,6 +271,9 @@ pub(crate) fn settings(config: &Config) -> ModuleSettings {
         prefix_min: size(const { id("search-min-prefix") }),
         expansions_max: size(const { id("search-max-prefix-expansions") }),
         results_max: size(const { id("search-max-search-results") }),
+        rows_max: size(const { id("search-max-aggregate-results") }),
+        cursor_idle_max_ms: config.int(const { id("search-cursor-max-idle") }),
+        scorer: config.int(const { id("search-default-scorer") }) as u8,
         tanh_factor: config.int(const { id("search-bm25std-tanh-factor") }) as u16,
         retention_ms: config.int(const { id("ts-retention-policy") }),
         duplicate_policy: size(const { id("ts-duplicate-policy") }),

@@ -111,7 +111,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Whether a write to JSON creates missing parents.",
     )
     .immutable()
-    .inert("a write needs its parents"),
+    .later("the creation of missing parents"),
     row(
         "json-legacy-rdb-depth-limit",
         Kind::Bool,

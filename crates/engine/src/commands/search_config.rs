@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[SessionRow] =
 const PREFIX: &str = "search-";
 
 /// The options that `*` lists: those that have an effect.
-const LISTED: [&str; 7] = [
+const LISTED: [&str; 10] = [
     "TIMEOUT",
     "ON_TIMEOUT",
     "DEFAULT_DIALECT",
@@ -34,6 +34,9 @@ const LISTED: [&str; 7] = [
     "MAXEXPANSIONS",
     "MAXPREFIXEXPANSIONS",
     "MAXSEARCHRESULTS",
+    "MAXAGGREGATERESULTS",
+    "CURSOR_MAX_IDLE",
+    "DEFAULT_SCORER",
 ];
 
 fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {

@@ -219,7 +219,7 @@ impl Index {
         self.definition.lock().created = created;
     }
 
-    /// Appends fields. The caller holds all shards, and has called [`Index::prepare_scan`].
+    /// Appends fields. The caller holds all shards. Before a scan, it calls [`Index::prepare_scan`].
     pub(crate) fn extend(&self, schema: Schema) {
         self.write().extend(&schema);
         let mut definition = self.definition.lock();

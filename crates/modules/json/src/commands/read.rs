@@ -74,6 +74,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
+/// Accepts the one FORMAT of JSON.GET whose reply is JSON text.
+fn check_format(name: &[u8], is_resp3: bool) -> Result {
+    if !is_resp3 {
+        Err(ReplyError::fixed("ERR FORMAT argument is not supported on RESP2"))
+    } else if is(name, "expand") || is(name, "expand1") {
+        Err(ReplyError::fixed("ERR only FORMAT STRING is supported; JSON.RESP expands a value"))
+    } else if is(name, "string") {
+        Ok(())
+    } else {
+        Err(ReplyError::fixed("ERR wrong reply format"))
+    }
+}
+
 fn get(ctx: &mut Ctx<'_>) -> Result {
     let mut style = Style::default();
     let mut texts = Vec::new();
@@ -85,6 +98,7 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
             _ if is(arg, "newline") => style.newline = value()?,
             _ if is(arg, "space") => style.space = value()?,
             _ if is(arg, "noescape") => {}
+            _ if is(arg, "format") => check_format(value()?, ctx.reply.is_resp3())?,
             _ => texts.push(arg),
         }
     }

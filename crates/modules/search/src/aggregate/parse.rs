@@ -67,12 +67,21 @@ impl<'a> Steps<'a> {
             match &*keyword(word) {
                 "LOAD" if args.take("*") => steps.loads_all = true,
                 "ADDSCORES" => steps.adds_scores = true,
-                "WITHCURSOR" => steps.paging = Some(cursor_options(&mut args)?),
+                "WITHCURSOR" => {
+                    steps.paging =
+                        Some(cursor_options(&mut args, options.settings.cursor_idle_max_ms)?)
+                }
                 // The results of FT.HYBRID are in the order of their scores anyway.
                 "NOSORT" => {}
                 name => match step(name, &mut args)? {
                     Some(_) if steps.written.len() >= STEPS_MAX => {
                         return Err(error!("Too many steps"));
+                    }
+                    Some(Written::Limit(_, count)) if count > options.settings.rows_max => {
+                        return Err(error!(
+                            "LIMIT exceeds maximum of {}",
+                            options.settings.rows_max
+                        ));
                     }
                     Some(step) => steps.written.push(step),
                     None => options.parse(word, &mut args, first)?,
@@ -152,20 +161,20 @@ impl<'a> Steps<'a> {
             flow: Flow { steps, ..Flow::default() },
             names,
             hits: None,
+            rows_left: options.settings.rows_max,
             total: 0,
             warning: None,
         })
     }
 }
 
-fn cursor_options(args: &mut Cursor<'_>) -> Result<Paging> {
-    const DEFAULT: Paging = Paging { count: 1000, idle_max_ms: 300_000 };
-    let mut paging = DEFAULT;
+fn cursor_options(args: &mut Cursor<'_>, idle_max_ms: i64) -> Result<Paging> {
+    let mut paging = Paging { count: 1000, idle_max_ms };
     loop {
         if args.take("count") {
             paging.count = args.count("COUNT")?.max(1);
         } else if args.take("maxidle") {
-            paging.idle_max_ms = (args.count("MAXIDLE")? as i64).clamp(1, DEFAULT.idle_max_ms);
+            paging.idle_max_ms = (args.count("MAXIDLE")? as i64).clamp(1, idle_max_ms);
         } else {
             return Ok(paging);
         }

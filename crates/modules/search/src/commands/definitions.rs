@@ -162,7 +162,14 @@ fn log_and_reply(ctx: &mut Ctx<'_>, logged: &str, args: &[&[u8]]) -> Result {
 }
 
 /// Indexes all keys again, by a definition that the caller then changes. Queries go on meanwhile.
-fn scan_again(ctx: &mut Ctx<'_>, index: &Index) -> Result {
+/// With `skips_scan`, the change applies only to later writes.
+fn prepare_change(ctx: &mut Ctx<'_>, index: &Index, skips_scan: bool) -> Result {
+    if skips_scan && may_skip_scan(ctx) {
+        // The earlier writes must not get the new definition, however late they are indexed.
+        service(ctx)?.refresh_writes(&mut ctx.data, index);
+        return Ok(());
+    }
+
     let keys: usize = ctx.data.locked.each().map(|shard| shard.db(0).len()).sum();
     index.prepare_scan(keys <= AWAITED_KEYS_MAX);
     service(ctx)?.begin_scan(&mut ctx.data, index, false);
@@ -195,11 +202,11 @@ pub(crate) fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     log_and_reply(ctx, "FT._CREATEIFNX", &ctx.args[1..])
 }
 
-/// FT.ALTER. All keys are indexed again, with or without SKIPINITIALSCAN.
+/// FT.ALTER.
 pub(crate) fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let mut args = Cursor::new(ctx.args, 2);
-    args.take("skipinitialscan");
+    let skips_scan = args.take("skipinitialscan");
     if !args.take("schema") {
         return Err(error!("ALTER must be followed by SCHEMA"));
     } else if !args.take("add") {
@@ -215,7 +222,7 @@ pub(crate) fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
         Err(error @ SchemaError::DuplicateField(_)) => return repeated.reply(ctx, error.into()),
         schema => schema?,
     };
-    scan_again(ctx, &index)?;
+    prepare_change(ctx, &index, skips_scan)?;
     index.extend(schema);
     log_and_reply(ctx, "FT._ALTERIFNX", &ctx.args[1..])
 }
@@ -321,13 +328,7 @@ pub(crate) fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
     let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
     let group = ctx.arg(2);
     let mut args = Cursor::new(ctx.args, 3);
-    let skips_scan = args.take("skipinitialscan") && may_skip_scan(ctx);
-    if skips_scan {
-        // The earlier writes must not get the new synonyms, however late they are indexed.
-        service(ctx)?.refresh_writes(&mut ctx.data, &index);
-    } else {
-        scan_again(ctx, &index)?;
-    }
+    prepare_change(ctx, &index, args.take("skipinitialscan"))?;
     index.change_synonyms(|synonyms| {
         for term in args.rest() {
             let groups = synonyms.entry(text::lower(term)).or_default();

@@ -287,7 +287,7 @@ pub(super) fn hybrid(ctx: &mut Ctx<'_>, at: usize, mut profile: Option<&mut Prof
     let mut options = QueryOptions::new(ctx);
     // Dialect 1 has no parameters, and the vector is one.
     options.dialect = options.dialect.max(2);
-    options.scorer = Scorer::Bm25Std;
+    options.scorer = Scorer::configured(&options.settings).unwrap_or(Scorer::Bm25Std);
     options.profiled_since_ns = profile.as_ref().map(|it| it.began_ns);
 
     let text = expect(&mut args, "SEARCH")?;

@@ -65,11 +65,10 @@ impl<'a> QueryOptions<'a> {
             fields: None,
             keys: None,
             window: Window::default(),
-            scorer: if ctx.data.env.compat == Compat::Redis8 {
-                Scorer::Bm25Std
-            } else {
-                Scorer::TfIdf
-            },
+            scorer: Scorer::configured(&settings).unwrap_or(match ctx.data.env.compat {
+                Compat::Redis8 => Scorer::Bm25Std,
+                _ => Scorer::TfIdf,
+            }),
             payload: &[],
             timeout_ms: None,
             counts: None,

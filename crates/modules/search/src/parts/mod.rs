@@ -20,7 +20,7 @@ pub(crate) mod change;
 use std::time::Duration;
 
 use ochre_base::compat::Compat;
-use ochre_base::module_settings::ModuleSettings;
+use ochre_base::module_settings::{ModuleSettings, SCORERS};
 use ochre_base::plant;
 use ochre_base::slot::slot_of;
 use ochre_command::data::Env;
@@ -59,7 +59,8 @@ struct Header {
     is_redis8: bool,
     query_timeout_ms: u64,
     fails_on_timeout: bool,
-    dialect: u8,
+    /// The default scorer is in the high four bits, so a node that knows none refuses only a changed one.
+    dialect_and_scorer: u8,
     prefix_min: usize,
     expansions_max: usize,
 }
@@ -69,7 +70,7 @@ wire_struct!(Header {
     is_redis8,
     query_timeout_ms,
     fails_on_timeout,
-    dialect,
+    dialect_and_scorer,
     prefix_min,
     expansions_max
 });
@@ -130,7 +131,12 @@ fn with_newest_catalog(ctx: &mut Ctx<'_>, handler: Handler) -> Result {
 /// Runs a part's handler under the coordinator's settings.
 fn compute_part(ctx: &mut Ctx<'_>, handler: Handler) -> Result {
     let header = ctx.data.part().and_then(|part| Input::new(&part.request).take::<Header>());
-    let header = header.filter(|it| (1..=4).contains(&it.dialect)).ok_or(MALFORMED)?;
+    let header = header.ok_or(MALFORMED)?;
+    let dialect = header.dialect_and_scorer & 15;
+    let scorer = header.dialect_and_scorer >> 4;
+    if !(1..=4).contains(&dialect) || usize::from(scorer) >= SCORERS.len() {
+        return Err(MALFORMED);
+    }
 
     let catalog = service(ctx)?.catalog();
     let created = catalog.find(ctx.arg(1)).map(|index| index.definition().created);
@@ -138,8 +144,7 @@ fn compute_part(ctx: &mut Ctx<'_>, handler: Handler) -> Result {
         return Err(OUTDATED);
     }
 
-    let Header { query_timeout_ms, fails_on_timeout, dialect, prefix_min, expansions_max, .. } =
-        header;
+    let Header { query_timeout_ms, fails_on_timeout, prefix_min, expansions_max, .. } = header;
     let mut limits = *ctx.data.env.limits;
     limits.modules = ModuleSettings {
         query_timeout_ms,
@@ -147,7 +152,9 @@ fn compute_part(ctx: &mut Ctx<'_>, handler: Handler) -> Result {
         dialect,
         prefix_min,
         expansions_max,
+        scorer,
         results_max: usize::MAX,
+        rows_max: usize::MAX,
         ..limits.modules
     };
     let compat = if header.is_redis8 { Compat::Redis8 } else { Compat::Redis72 };
@@ -296,6 +303,7 @@ fn gather<T: Wire>(
         dialect,
         prefix_min,
         expansions_max,
+        scorer,
         ..
     } = data.env.limits.modules;
     let header = Header {
@@ -304,7 +312,7 @@ fn gather<T: Wire>(
         is_redis8: data.env.compat == Compat::Redis8,
         query_timeout_ms,
         fails_on_timeout,
-        dialect,
+        dialect_and_scorer: dialect | scorer << 4,
         prefix_min,
         expansions_max,
     };

@@ -13,6 +13,7 @@
 //! Source: EXPLAINSCORE of RediSearch 2.10.5. BM25STD.NORM and BM25STD.TANH: the documentation of Redis 8.
 
 use ochre_base::compat::Compat;
+use ochre_base::module_settings::{ModuleSettings, SCORERS};
 use ochre_command::Reply;
 
 use super::matcher::{Kind, Matcher, Positions};
@@ -76,6 +77,12 @@ impl Scorer {
             "HAMMING" => Self::Hamming,
             _ => return None,
         })
+    }
+
+    /// The scorer of `search-default-scorer`, unless that has its default.
+    pub(crate) fn configured(settings: &ModuleSettings) -> Option<Self> {
+        let (name, _) = SCORERS.get(usize::from(settings.scorer)).filter(|(_, at)| *at > 0)?;
+        Self::named(name.as_bytes())
     }
 
     pub(crate) fn with_tanh_factor(self, factor: u16) -> Self {

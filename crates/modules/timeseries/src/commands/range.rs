@@ -11,9 +11,6 @@ use crate::aggregate::Aggregator;
 use crate::query::{Aggregation, Order, Query};
 use crate::sample::{Grid, Time};
 
-/// Maximum number of FILTER_BY_TS timestamps that RedisTimeSeries reads. It ignores the rest.
-const TIMES_MAX: usize = 128;
-
 /// Maximum number of aggregators in one range query.
 const AGGREGATORS_MAX: usize = 16;
 
@@ -142,7 +139,7 @@ fn values(words: &[&[u8]]) -> Result<(f64, f64)> {
 }
 
 fn times(words: &[&[u8]]) -> Result<Vec<Time>> {
-    let mut times: Vec<_> = words.iter().map_while(|word| time(word)).take(TIMES_MAX).collect();
+    let mut times: Vec<_> = words.iter().map_while(|word| time(word)).collect();
     if times.is_empty() {
         return Err(error("FILTER_BY_TS one or more arguments are missing"));
     }

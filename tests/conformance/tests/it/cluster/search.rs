@@ -469,3 +469,17 @@ fn no_restart_brings_back_the_indexes_of_a_reset_node() {
         }
     }
 }
+
+#[test]
+fn all_shards_use_the_scorer_of_the_asked_node() {
+    let cluster = Cluster::start_with(&[&Ochre; 2], 2, PATIENT);
+    let writes = (0..20).map(|n| format!("HSET d:{n} t '{}other'", "word ".repeat(n + 1)));
+    write(&cluster, &Vec::from_iter(writes));
+    let node = &cluster.0[0];
+    node.ok("FT.CREATE scored SCHEMA t TEXT");
+    node.ok("CONFIG SET search-default-scorer DISMAX");
+
+    let query = "FT.SEARCH scored word NOCONTENT WITHSCORES LIMIT 0 20";
+    assert_eq!(ask(node, query), ask(node, &format!("{query} SCORER DISMAX")));
+    assert_ne!(ask(node, query), ask(&cluster.0[1], query));
+}

@@ -147,7 +147,10 @@ fn a_query_ends_at_its_timeout() {
     let mut client = server.client();
     for mut query in endless_reads(&mut client).into_iter().take(2) {
         *query.last_mut().unwrap() = "50".into();
-        assert!(client.timeout(Duration::from_secs(10)).cmd(&query).items().is_some());
+        client.timeout(Duration::from_secs(10)).ok("CONFIG SET search-on-timeout fail");
+        assert!(client.cmd(&query).error().is_some());
+        client.ok("CONFIG SET search-on-timeout return");
+        assert!(client.cmd(&query).items().is_some());
     }
 }
 

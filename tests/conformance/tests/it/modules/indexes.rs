@@ -165,12 +165,17 @@ fn a_timeout_is_counted_and_named_in_the_reply() {
     run(&mut client, "FT.CREATE i SCHEMA text TEXT");
     client.cmd(&["HSET", "long", "text", &format!("last {}", "word ".repeat(100_000))]);
     let phrase = format!("'\"{}last\"' TIMEOUT 1", "word ".repeat(200));
+    for query in [format!("FT.SEARCH i {phrase}"), format!("FT.AGGREGATE i {phrase} GROUPBY 0")] {
+        assert_eq!(client.shown(&query), "(err) Timeout limit was reached");
+    }
+
+    client.ok("CONFIG SET search-on-timeout return");
     assert!(client.shown(&format!("FT.PROFILE i SEARCH QUERY {phrase}")).contains("Timeout limit"));
     client.line("HELLO 3");
     for command in ["FT.SEARCH", "FT.AGGREGATE"] {
         assert!(client.shown(&format!("{command} i {phrase}")).contains("Timeout limit"));
     }
-    assert_eq!(client.info("search", "search_query_timeouts"), "3");
+    assert_eq!(client.info("search", "search_query_timeouts"), "5");
     assert_eq!(client.info("modules", "search_number_of_indexes"), "1");
 }
 
@@ -308,5 +313,72 @@ fn a_reducer_without_numbers_answers_as_in_the_version_of_compat() {
         let reducers = "REDUCE SUM 1 @n AS s REDUCE MIN 1 @n AS lo REDUCE MAX 1 @n AS hi";
         let reply = client.line(&format!("FT.AGGREGATE i * GROUPBY 0 {reducers}"));
         assert_eq!(text_of(&reply.items().unwrap()[1]), expected);
+    }
+}
+
+#[test]
+fn a_change_without_a_scan_applies_only_to_later_writes() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        "HSET older text word kind a
+        FT.CREATE i SKIPINITIALSCAN SCHEMA text TEXT
+        HSET before text word kind a
+        FT.ALTER i SKIPINITIALSCAN SCHEMA ADD kind TAG
+        HSET after text word kind a
+        FT.SEARCH i word LIMIT 0 0
+        FT.SEARCH i @kind:{a} NOCONTENT
+        FT.DROPINDEX i DD
+        KEYS *",
+    );
+    pair.finish();
+}
+
+#[test]
+fn an_aggregation_returns_no_more_rows_than_configured() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        "FT.CREATE i SCHEMA n NUMERIC SORTABLE
+        HSET a n 1
+        HSET b n 2
+        HSET c n 3
+        FT.CONFIG SET MAXAGGREGATERESULTS 2
+        FT.AGGREGATE i * SORTBY 1 @n
+        FT.AGGREGATE i * SORTBY 1 @n MAX 3
+        FT.AGGREGATE i * LIMIT 0 3
+        ~size FT.AGGREGATE i * GROUPBY 1 @n
+        ~size FT.AGGREGATE i * LOAD 1 n
+        FT.AGGREGATE i * SORTBY 1 @n WITHCURSOR COUNT 5",
+    );
+    pair.finish();
+}
+
+#[test]
+fn a_directive_that_changes_results_works_or_is_refused() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    run(&mut client, "FT.CREATE i SCHEMA text TEXT;HSET a text 'one two';HSET b text 'one one'");
+    for (scorer, _) in ochre_base::module_settings::SCORERS {
+        client.ok(&format!("CONFIG SET search-default-scorer {scorer}"));
+        let named = client.shown(&format!("FT.SEARCH i one WITHSCORES SCORER {scorer}"));
+        assert_eq!(client.shown("FT.SEARCH i one WITHSCORES"), named, "{scorer}");
+    }
+
+    client.ok("CONFIG SET search-cursor-max-idle 1");
+    let page = client.line("FT.AGGREGATE i * WITHCURSOR COUNT 1");
+    assert_ne!(page.items().unwrap()[1].integer(), Some(0));
+    wait_until("the cursor has expired", || {
+        client.line("FT.AGGREGATE i *");
+        client.info("search", "search_global_total") == "0"
+    });
+
+    for setting in [
+        "search-default-scorer other",
+        "search-min-stem-len 2",
+        "search-min-phonetic-term-len 2",
+        "search-multi-text-slop 1",
+        "search-friso-ini friso.ini",
+        "search-ext-load extension.so",
+    ] {
+        assert!(client.line(&format!("CONFIG SET {setting}")).error().is_some(), "{setting}");
     }
 }

@@ -153,3 +153,20 @@ fn text_behind_a_value_is_refused_except_in_a_replay() {
     assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
     assert_eq!(client.shown("JSON.GET j"), r#""true""#);
 }
+
+#[test]
+fn the_format_of_a_read_is_no_path() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    let script = r#"
+        JSON.SET k $ '{"a":1}'
+        JSON.GET k FORMAT STRING $.a
+        JSON.GET k format other $.a
+        JSON.GET k $.a FORMAT
+        ~code JSON.GET none FORMAT STRINGS
+        "#;
+    both_protocols(&mut pair, script, "");
+    pair.script(
+        "JSON.GET k FORMAT EXPAND $.a ==> (err) ERR only FORMAT STRING is supported; JSON.RESP expands a value",
+    );
+    pair.finish();
+}

@@ -565,3 +565,16 @@ fn nan_and_several_aggregators_follow_the_documentation() {
         "#,
     );
 }
+
+/// RedisTimeSeries ignores all but the first 128.
+#[test]
+fn every_timestamp_of_a_filter_counts() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("TS.ADD series 200 1");
+    let times = String::from_iter((1..=200).map(|time| format!(" {time}")));
+    assert_eq!(
+        client.shown(&format!("TS.RANGE series - + FILTER_BY_TS{times}")),
+        "[[(int) 200, 1]]"
+    );
+}
