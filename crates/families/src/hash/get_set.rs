@@ -148,7 +148,7 @@ impl<'a> Options<'a> {
     /// The requested expiry in Unix milliseconds, if any.
     fn time(&self, ctx: &Ctx<'_>) -> Result<Option<UnixTime>> {
         match self.expiry {
-            Expiry::At(form, given) => form.parse(given, ctx.now().unix_ms, ctx.name()).map(Some),
+            Expiry::At(form, given) => form.parse(given, ctx.now().unix_ms, ctx).map(Some),
             Expiry::Unspecified | Expiry::Persist | Expiry::Keep => Ok(None),
         }
     }

@@ -83,6 +83,16 @@ pub(super) fn note_expired(data: &mut Data<'_>, key: Key<'_>, left: Left, member
     }
 }
 
+/// Logs a key's TTL and blessing again, after the effects of a write that has found all members expired
+/// and added others. The logged removal of those members deletes the key, and with it both.
+pub(super) fn log_key_again(data: &mut Data<'_>, key: Key<'_>) {
+    if let Some(at) = data.find(key).and_then(|entry_ref| data.expiry_at(key, entry_ref)) {
+        let at = at.as_millis().to_string();
+        data.effect([b"PEXPIREAT", key.name, at.as_bytes()].iter());
+    }
+    crate::bless::log_again(data, key);
+}
+
 /// The options of SADDEX.
 #[derive(Default)]
 struct Options {
@@ -99,7 +109,7 @@ impl Options {
         let mut rest = Cursor::new(words, 0);
         while rest.left() > 0 {
             if let Some(form) = TimeForm::take(&mut rest) {
-                options.at = Some(form.parse(rest.need()?, ctx.now().unix_ms, ctx.name())?);
+                options.at = Some(form.parse(rest.need()?, ctx.now().unix_ms, ctx)?);
             } else if rest.take("keepttl") {
                 options.keeps_ttls = true;
             } else if rest.take("mnx") {
@@ -162,9 +172,11 @@ fn add(ctx: &mut Ctx<'_>, key: Key<'_>, members: &[&[u8]], options: &Options) ->
     let mut expired = Vec::new();
     let mut added = Names::new();
     let mut persisted = Names::new();
+    let mut was_emptied = false;
     ctx.data.edit(key, Some(new_set), |value, limits, _| {
         let set = set_mut(value)?;
         expired = take_expired(set, members, now);
+        was_emptied = !expired.is_empty() && set.is_empty();
         for &member in members {
             if set.add(limits, member) {
                 added.push(member);
@@ -193,6 +205,9 @@ fn add(ctx: &mut Ctx<'_>, key: Key<'_>, members: &[&[u8]], options: &Options) ->
         Holder::Set.changed_expiry(data, key, options.at, members);
     } else if !persisted.is_empty() {
         Holder::Set.log_persist(data, key, &persisted);
+    }
+    if was_emptied {
+        log_key_again(data, key);
     }
     Ok(true)
 }

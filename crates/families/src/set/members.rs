@@ -10,7 +10,9 @@ use ochre_types::packed::Entry;
 use ochre_types::set::{Set, SetRef};
 use smallvec::SmallVec;
 
-use super::expire::{conversion_of_target, note_expired, reserve_conversion, take_expired};
+use super::expire::{
+    conversion_of_target, log_key_again, note_expired, reserve_conversion, take_expired,
+};
 use super::{INSERTS, READ_FAST, READS, TAKES, WRITE_FAST, new_set, set_mut, set_view};
 use crate::collection::{self, ScanOptions, write_entry};
 use crate::subkey::now_ms;
@@ -97,9 +99,11 @@ fn sadd(ctx: &mut Ctx<'_>) -> Result {
     let members = &ctx.args[2..];
     let now = now_ms(ctx);
     let mut expired = Vec::new();
+    let mut was_emptied = false;
     let edited = ctx.data.edit(key, Some(new_set), |value, limits, _| {
         let set = set_mut(value)?;
         expired = take_expired(set, members, now);
+        was_emptied = !expired.is_empty() && set.is_empty();
         prepare(set, limits, members);
         let mut added = 0;
         for member in members {
@@ -112,6 +116,10 @@ fn sadd(ctx: &mut Ctx<'_>) -> Result {
     let added = edited.map_or(0, |(added, _)| added);
     if added > 0 {
         ctx.data.changed_by(added, key, Class::Set, "sadd");
+    }
+    if was_emptied {
+        ctx.data.effect(ctx.args.iter());
+        log_key_again(&mut ctx.data, key);
     }
     ctx.reply.integer(added as i64);
     Ok(())
@@ -171,9 +179,11 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
         }
 
         let mut expired = Vec::new();
+        let mut was_emptied = false;
         let edited = ctx.data.edit(target, Some(new_set), |value, limits, _| {
             let set = set_mut(value)?;
             expired = take_expired(set, &[member], now);
+            was_emptied = !expired.is_empty() && set.is_empty();
             prepare(set, limits, &[member]);
             // The TTL moves with the member. One that the target has already keeps its own.
             let is_new = set.add(limits, member);
@@ -185,6 +195,10 @@ fn smove(ctx: &mut Ctx<'_>) -> Result {
         note_expired(&mut ctx.data, target, Left::Changed, &expired);
         if matches!(edited, Some((true, _))) {
             ctx.data.changed(target, Class::Set, "sadd");
+        }
+        if was_emptied {
+            ctx.data.effect(ctx.args.iter());
+            log_key_again(&mut ctx.data, target);
         }
     }
 

@@ -272,10 +272,11 @@ impl TimeForm {
         Some(forms.into_iter().find(|(word, _)| rest.take(word))?.1)
     }
 
-    /// Parses a time argument into Unix milliseconds. `name` is the command name for error
-    /// messages.
-    pub(crate) fn parse(self, arg: &[u8], now_ms: UnixTime, name: &str) -> Result<UnixTime> {
-        let bad = || outcome::bad_expiry(name);
+    /// Parses a time argument into Unix milliseconds.
+    pub(crate) fn parse(self, arg: &[u8], now_ms: UnixTime, ctx: &Ctx<'_>) -> Result<UnixTime> {
+        const LATEST: UnixTime = UnixTime::from_millis(EXPIRE_AT_MS_MAX as i64);
+
+        let bad = || outcome::bad_expiry(ctx.name());
         let time = args::int(arg)?;
         if time < 0 {
             return Err(bad());
@@ -283,7 +284,9 @@ impl TimeForm {
         let base = if self.relative { now_ms } else { UnixTime::ZERO };
         time.checked_mul(self.unit_ms)
             .and_then(|ms| base.checked_add(ms))
-            .filter(|&at| at.as_millis() <= EXPIRE_AT_MS_MAX as i64)
+            // Valkey accepts later times, and a write in its log must not be lost.
+            .map(|at| if ctx.data.env.is_replayed { at.min(LATEST) } else { at })
+            .filter(|&at| at <= LATEST)
             .ok_or_else(bad)
     }
 }
@@ -346,7 +349,7 @@ fn set_expiries(ctx: &mut Ctx<'_>, holder: Holder, form: TimeForm) -> Result {
     let condition = holder.explain(ctx, Form::Expire, Condition::parse(&words))?;
     let names = holder.explain(ctx, Form::Expire, names)?;
     let moment = ctx.now().unix_ms;
-    let at = holder.explain(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx.name()))?;
+    let at = holder.explain(ctx, Form::Expire, form.parse(ctx.arg(2), moment, ctx))?;
     let is_past = at <= ctx.expiry_now();
     let key = ctx.key(1);
     let now = now_ms(ctx);

@@ -93,7 +93,8 @@ fn load_unpacked<R: Read>(
         if expiries == Expiries::AfterValue {
             expiry = match i64::from_le_bytes(input.array()?) {
                 -1 => 0,
-                at => u64::try_from(at).map_err(|_| BAD_EXPIRY)?,
+                // Valkey accepts times beyond the year 10889, where ours end.
+                at => u64::try_from(at).map_err(|_| BAD_EXPIRY)?.clamp(1, EXPIRE_AT_MS_MAX),
             };
         }
 

@@ -160,3 +160,42 @@ fn only_a_file_with_a_new_feature_has_the_new_version() {
         assert_eq!(rdb_version(&server), usual);
     }
 }
+
+#[test]
+fn a_key_keeps_its_ttl_everywhere_when_its_last_subkey_expires_and_returns() {
+    let writes = [
+        ("SADDEX k PX 1 MEMBERS 1 a", "SADD k a"),
+        ("SADDEX k PX 1 MEMBERS 1 a", "SADDEX k EX 1000 MEMBERS 2 a b"),
+        ("SADDEX k PX 1 MEMBERS 1 a", "SADDEX k KEEPTTL MEMBERS 1 a"),
+        ("SADDEX k PX 1 MEMBERS 1 a", "SADD other a\nSMOVE other k a"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HSET k a 2"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HSETNX k a 2"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HINCRBY k a 2"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HINCRBYFLOAT k a 2"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HSETEX k KEEPTTL FIELDS 2 a 2 a 3"),
+        ("HSETEX k PX 1 FIELDS 1 a 1", "HSETEX k FNX EX 1000 FIELDS 1 a 2"),
+    ];
+    let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
+    let [mut primary, replica] = [&options[..], &[]].map(debug_server);
+    let (mut client, mut copy) = (primary.client(), replica.client());
+    copy.follow(primary.port());
+    copy.await_link();
+    client.ok("DEBUG SET-ACTIVE-EXPIRE 0");
+
+    for (db, (first, second)) in writes.iter().enumerate() {
+        let lasting = "EXPIREAT k 4000000000\nBLESS SET k NO-EVICT";
+        check(&mut client, &format!("SELECT {db}\nMULTI\n{first}\n{lasting}\nEXEC"));
+        let read = if first.starts_with('S') { "SISMEMBER k a" } else { "HEXISTS k a" };
+        wait_until("the subkey has expired", || client.integer(read) == 0);
+        check(&mut client, second);
+    }
+    check(&mut client, "WAIT 1 0 ==> (int) 1");
+
+    let again = restart(&mut primary, &options);
+    for client in [&mut copy, &mut again.client()] {
+        for db in 0..writes.len() {
+            let expected = "EXPIRETIME k ==> (int) 4000000000\nBLESS GET k ==> [\"NO-EVICT\"]";
+            check(client, &format!("SELECT {db}\n{expected}"));
+        }
+    }
+}

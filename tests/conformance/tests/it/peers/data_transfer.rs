@@ -161,3 +161,27 @@ fn data_moves_from_valkey_9_and_back() {
     by_replica(&Program::Ochre, &Program::Valkey9, true);
     by_migrate(&Program::Ochre, &Program::Valkey9, true);
 }
+
+/// The snapshot and the AOF of Valkey, after `HSETEX h PXAT 9000000000000000000 FIELDS 1 f v`.
+#[test]
+fn a_field_of_valkey_that_expires_beyond_our_range_is_kept() {
+    let far = 9_000_000_000_000_000_000_i64;
+    let head = b"VALKEY080\xFE\x00\x16\x01h\x01\x01f\x01v";
+    let snapshot = [&head[..], &far.to_le_bytes(), b"\xFF", &[0; 8]].concat();
+    let mut log = Vec::new();
+    let words = ["HSETEX", "h", "PXAT", &far.to_string(), "FIELDS", "1", "f", "v"];
+    ochre_testkit::push_command(&mut log, &words);
+
+    for (name, bytes, is_log) in [("dump.rdb", snapshot, "no"), ("appendonly.aof", log, "yes")] {
+        for program in Program::ochre_and(&[Program::Valkey9]) {
+            let dir = TempDir::new("far-expiry");
+            std::fs::write(dir.join(name), &bytes).unwrap();
+            let server = start(&program, &dir, &["--appendonly", is_log]);
+            let mut client = server.client();
+            wait_until("it is loaded", || client.info("persistence", "loading") == "0");
+
+            let expiry = client.line("HPEXPIRETIME h FIELDS 1 f").items().unwrap()[0].integer();
+            assert!(expiry >= Some((1 << 48) - 1), "{}, {name}: {expiry:?}", server.name());
+        }
+    }
+}
