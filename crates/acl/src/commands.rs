@@ -58,26 +58,30 @@ pub const CATEGORIES: &[(Categories, &str)] = &[
     (Categories::VECTORSET, "vectorset"),
 ];
 
-/// Commands of Redis 6.2 to 8.8 that this server lacks, or can be built without.
-const ABSENT_COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
+/// Commands and categories of Redis and Valkey that this server lacks, or can be built without.
+const ABSENT_COMMANDS: &str = "@pathhash phdel phget phgetall phmget phmset phpathcount phpathdel \
+    phpathexists phpathscan phprefixes phscan phset backup gcra arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
     arlastitems arlen armget armset arnext arop arring arscan arseek arset cf.debug cluster|migration \
     stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
     vsetattr vsim";
 /// Prefixes of the commands of modules that Redis 8 bundles.
 const ABSENT_PREFIXES: [&str; 6] = ["json.", "ft.", "_ft.", "search.", "ts.", "timeseries."];
 
-/// Whether this lowercase name is a command of Redis or Valkey that this server lacks. A rule for
-/// it is kept without effect, so that their ACL users can be loaded.
+/// Whether this lowercase name is a command or `@category` of Redis or Valkey that this server
+/// lacks. A rule for it is kept without effect, so that their ACL users can be loaded.
 pub fn is_absent(name: &[u8], commands: &dyn Commands) -> bool {
     let command = name.split(|byte| *byte == b'|').next().unwrap_or(name);
-    let is_listed = ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name);
-    let has_prefix = name.iter().all(u8::is_ascii_graphic)
-        && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()));
+    let is_listed = |name: &[u8]| ABSENT_COMMANDS.split(' ').any(|it| it.as_bytes() == name);
+    // The rule is written into files as it is.
+    let is_word = name.iter().all(u8::is_ascii_graphic);
+    let has_prefix =
+        is_word && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()));
     // This server's FT.DEBUG takes only TTL.
     let is_debugging =
         has_prefix && command == b"ft.debug" && name != command && name != b"ft.debug|ttl";
     let lacks = |name: &[u8]| commands.by_name(name).is_none();
-    is_debugging || (is_listed && lacks(name)) || (has_prefix && lacks(command))
+    let is_of_absent_command = (has_prefix || is_word && is_listed(command)) && lacks(command);
+    is_debugging || (is_listed(name) && lacks(name)) || is_of_absent_command
 }
 
 /// Looks up a category by its case-insensitive name, without `@`. Also returns the canonical name.

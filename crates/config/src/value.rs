@@ -88,8 +88,10 @@ impl Value {
                 b"no" => false,
                 _ => return Err("argument must be 'yes' or 'no'".into()),
             }),
-            Kind::Int { min, max, .. } => {
-                let value = parse_integer(word)?;
+            Kind::Int { min, max, unit } => {
+                let size = parse_memory(word).filter(|_| unit == "bytes");
+                let size = size.and_then(|size| i64::try_from(size).ok());
+                let value = size.map_or_else(|| parse_integer(word), Ok)?;
                 if !(min..=max).contains(&value) {
                     return Err(out_of_range(min, max));
                 }

@@ -42,7 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
     "8.8.0",
     "Increments a number, with optional bounds and time to live. A missing key starts at 0.",
     "O(1)",
-    "key [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] \
+    "key [NX | XX] [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] \
      [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
      [ENX]",
 )];
@@ -68,6 +68,8 @@ struct Options<'a> {
     expiry: Expiry<'a>,
     /// ENX: set the expiry only if the key has none.
     only_new: bool,
+    /// Whether the key must exist (XX), or must not (NX). Only Valkey has these options.
+    must_exist: Option<bool>,
 }
 
 impl<'a> Options<'a> {
@@ -86,12 +88,21 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
+    /// Whether NX or XX lets the increment of this key happen.
+    fn admits(&self, entry_ref: Option<EntryRef>) -> bool {
+        self.must_exist.is_none_or(|wanted| wanted == entry_ref.is_some())
+    }
+
     /// Parses one option. Each option may appear only once.
     fn take(&mut self, word: &[u8], cursor: &mut Cursor<'a>) -> Result {
         if is(word, "saturate") {
             self.saturate = true;
         } else if is(word, "enx") {
             self.only_new = true;
+        } else if is(word, "nx") && self.must_exist != Some(true) {
+            self.must_exist = Some(false);
+        } else if is(word, "xx") && self.must_exist != Some(false) {
+            self.must_exist = Some(true);
         } else if is(word, "byint") && self.step.is_none() {
             self.step = Some(Step::Int(cursor.need()?));
         } else if is(word, "byfloat") && self.step.is_none() {
@@ -142,7 +153,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Un
     // Add in 128 bits to avoid overflow. The clamped result fits in 64 bits again.
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
-    let applies = i128::from(new) == sum || options.saturate;
+    let applies = options.admits(entry_ref) && (i128::from(new) == sum || options.saturate);
     let (new, applied) =
         if applies { (new, new.checked_sub(old).ok_or(outcome::OVERFLOW)?) } else { (old, 0) };
 
@@ -193,9 +204,11 @@ fn by_float(
         Some(sum) => (Some(sum), None),
     };
 
+    let applies = options.admits(entry_ref) && (sum.is_some() || options.saturate);
     let (new, applied) = match sum {
+        _ if !applies => (text_of(old.value), b"0".to_vec()),
         Some(sum) => (text_of(sum), text_of(step.value)),
-        None if options.saturate => {
+        None => {
             let bound = match bound {
                 Some(bound) => bound,
                 None => Number::limit(step.is_negative)?,
@@ -203,10 +216,9 @@ fn by_float(
             let difference = bound.value.checked_add(old.minus).ok_or(NO_NUMBER)?;
             (text_of(bound.value), text_of(difference))
         }
-        None => (text_of(old.value), b"0".to_vec()),
     };
 
-    if sum.is_some() || options.saturate {
+    if applies {
         let change = Change { key, entry_ref, event: "incrbyfloat", options, expiry };
         change.store(ctx, NewValue::Text(&new), &new);
     }

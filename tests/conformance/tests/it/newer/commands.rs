@@ -123,3 +123,32 @@ fn valkeys_new_options_work() {
         "#,
     );
 }
+
+#[test]
+fn an_increment_can_depend_on_whether_the_key_exists() {
+    check_alone(
+        r#"
+        INCREX k XX EX 100 ==> [(int) 0, (int) 0]
+        INCREX k XX BYFLOAT 1.5 UBOUND -1 SATURATE ==> ["0", "0"]
+        EXISTS k ==> (int) 0
+        INCREX k NX BYINT 5 ==> [(int) 5, (int) 5]
+        INCREX k NX EX 100 ==> [(int) 5, (int) 0]
+        TTL k ==> (int) -1
+        INCREX k XX BYFLOAT 1.5 ==> ["6.5", "1.5"]
+        INCREX k NX BYFLOAT 1 ==> ["6.5", "0"]
+        INCREX k NX XX ==> (err) ERR syntax error
+        "#,
+    );
+}
+
+#[test]
+fn the_settings_and_rules_of_newer_servers_are_accepted() {
+    check_alone(
+        r#"
+        CONFIG SET commandlog-reply-larger-than 10mb commandlog-request-larger-than -1 ==> OK
+        CONFIG GET commandlog-reply-larger-than ==> ["commandlog-reply-larger-than", "10485760"]
+        ACL SETUSER u +@all -@PathHash -phset -backup +backup|status ==> OK
+        ACL SETUSER u -@pathhashes ==> (err) ERR Error in ACL SETUSER modifier '-@pathhashes': Unknown command or category name in ACL
+        "#,
+    );
+}
