@@ -403,6 +403,7 @@ impl<'a> Data<'a> {
                 self.count_write(key, None);
             }
             self.count_creation(key);
+            self.work.has_created = true;
             self.announce(key, Class::New, "new");
             return Ok(Some((result, Left::Created)));
         };
@@ -433,6 +434,7 @@ impl<'a> Data<'a> {
             }
             Edited::Emptied(old) => {
                 self.env.lazy_free.free(old);
+                self.work.has_deleted = true;
                 Ok(Some((result, Left::Nothing)))
             }
         }
@@ -470,13 +472,60 @@ impl<'a> Data<'a> {
         }
         if entry_ref.is_none() {
             self.count_creation(key);
+            self.work.has_created = true;
             self.announce(key, Class::New, "new");
         }
     }
 
-    /// Stores a value from [`Db::detach`] or [`Db::copy`] under `key`, replacing any existing one.
+    /// Like [`Data::put`], for a value that does not derive from the old one. Emits the events of that.
+    #[inline(always)]
+    pub fn overwrite(
+        &mut self,
+        key: Key<'_>,
+        entry_ref: Option<EntryRef>,
+        value: NewValue<'_>,
+        expiry: Option<UnixTime>,
+    ) {
+        let old = self.overwritten_type(key, entry_ref);
+        self.put(key, entry_ref, value, expiry);
+        self.announce_overwrite(key, old);
+    }
+
+    /// The type of a value that is about to be overwritten, if an event is to tell of that.
+    #[inline]
+    pub fn overwritten_type(&self, key: Key<'_>, entry_ref: Option<EntryRef>) -> Option<Type> {
+        let interest = self.env.interest;
+        let is_wanted = interest.has(Class::Overwritten) || interest.has(Class::TypeChanged);
+        entry_ref.filter(|_| is_wanted).map(|entry_ref| self.type_at(key, entry_ref))
+    }
+
+    /// Emits the events of a key that has got a new value. `old` is from [`Data::overwritten_type`].
+    #[inline]
+    pub fn announce_overwrite(&mut self, key: Key<'_>, old: Option<Type>) {
+        if let Some(old) = old {
+            self.announce_overwrite_of(key, old);
+        }
+    }
+
+    #[cold]
+    fn announce_overwrite_of(&mut self, key: Key<'_>, old: Type) {
+        self.announce(key, Class::Overwritten, "overwritten");
+        if self.db_of(key).find(key).is_some_and(|new| self.type_at(key, new) != old) {
+            self.announce(key, Class::TypeChanged, "type_changed");
+        }
+    }
+
+    /// Removes a key, and returns its value for [`Data::attach`].
+    pub fn take(&mut self, key: Key<'_>) -> Option<TakenValue> {
+        let entry_ref = self.find(key)?;
+        self.work.has_deleted = true;
+        Some(self.db_mut(key).detach(entry_ref))
+    }
+
+    /// Stores a value from [`Data::take`] or [`Db::copy`] under `key`, replacing any existing one.
     pub fn attach(&mut self, key: Key<'_>, taken: TakenValue) {
         let entry_ref = self.find(key);
+        self.work.has_created = true;
         let old = self.db_mut(key).attach(key, entry_ref, taken);
         self.env.lazy_free.free(old);
         if self.env.shards.compression.is_on() {
@@ -498,6 +547,7 @@ impl<'a> Data<'a> {
         };
         self.count_removal(key, entry_ref);
         let old = self.locked.db_mut(self.db, key).remove(entry_ref);
+        self.work.has_deleted = true;
         let bytes = old.as_ref().map_or(0, Value::heap_bytes);
         self.env.lazy_free.free(old);
         Some(bytes)

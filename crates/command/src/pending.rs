@@ -142,7 +142,7 @@ pub struct Pushes {
     /// Keys that expired or were evicted, collected only while broadcast tracking is active. NOLOOP
     /// does not hide them.
     pub removed_keys: Vec<(Vec<u8>, DbIndex)>,
-    /// Whether at least one database was flushed.
+    /// Whether at least one database was flushed or swapped, which makes all client-side caches stale.
     pub flushed: bool,
 }
 
@@ -161,6 +161,10 @@ pub struct PendingEffects {
     pub counts: Counts,
     /// The deletions, which the commit may record as a mass deletion.
     pub deleted: Deleted,
+    /// A key was created since the last commit.
+    pub has_created: bool,
+    /// A command has deleted a key since the last commit.
+    pub has_deleted: bool,
     /// Random number generator for sampling.
     pub rng: Rng,
     /// The original form of the compressed hash that a handler is reading.
@@ -211,6 +215,8 @@ impl PendingEffects {
             logged_bytes: 0,
             counts: Counts::default(),
             deleted: Deleted::default(),
+            has_created: false,
+            has_deleted: false,
             rng: Rng::new(seed),
             decompressed: TextBuffer::default(),
             learner: Learner::default(),

@@ -160,6 +160,10 @@ impl EventClasses {
     pub const SUBKEYSPACEITEM: EventClasses = EventClasses(1 << 18);
     /// `V`: publish subkey events on `__subkeyspaceevent@<db>__:<event>|<key>`.
     pub const SUBKEYSPACEEVENT: EventClasses = EventClasses(1 << 19);
+    /// `o`: keys that were overwritten; not part of `A`.
+    pub const OVERWRITTEN: EventClasses = EventClasses(1 << 20);
+    /// `c`: keys that were overwritten with another type; not part of `A`.
+    pub const TYPE_CHANGED: EventClasses = EventClasses(1 << 21);
     /// `A`: shorthand for the classes `g$lshzxetd`.
     pub const ALL: EventClasses = EventClasses(0b11_0111_1111_1100);
 
@@ -189,7 +193,7 @@ impl EventClasses {
 
     /// All flag characters except `A`, in display order. Flags from index [`Self::BESIDE_ALL`] on
     /// are not implied by `A`.
-    const LETTERS: [(u8, EventClasses); 19] = [
+    const LETTERS: [(u8, EventClasses); 21] = [
         (b'g', Self::GENERIC),
         (b'$', Self::STRING),
         (b'l', Self::LIST),
@@ -203,6 +207,8 @@ impl EventClasses {
         (b'a', Self::ARRAY),
         // Redis and Valkey omit `n` when they show `A`, but a rewritten file would then lose it.
         (b'n', Self::NEW),
+        (b'o', Self::OVERWRITTEN),
+        (b'c', Self::TYPE_CHANGED),
         (b'K', Self::KEYSPACE),
         (b'E', Self::KEYEVENT),
         (b'S', Self::SUBKEYSPACE),

@@ -184,10 +184,9 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     if ctx.data.find(target).is_some() && overwrite == Overwrite::No {
         return Ok(false);
     }
-    let taken = take(&mut ctx.data, source).ok_or(outcome::NO_SUCH_KEY)?;
+    let taken = ctx.data.take(source).ok_or(outcome::NO_SUCH_KEY)?;
     ctx.data.changed(source, Class::Generic, "rename_from");
-    ctx.data.attach(target, taken);
-    ctx.data.changed(target, Class::Generic, "rename_to");
+    arrive(&mut ctx.data, target, taken, "rename_to");
     if let Some(kind) = ctx.data.db_of(target).module_value(target).map(|it| it.module_type()) {
         let owners = ctx.data.env.server.modules().iter().filter(|it| it.types.contains(&kind));
         for renamed in owners.filter_map(|it| it.renamed) {
@@ -197,10 +196,13 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     Ok(true)
 }
 
-/// Removes a key and returns its value.
-fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<TakenValue> {
-    let entry_ref = data.find(key)?;
-    Some(data.db_mut(key).detach(entry_ref))
+/// Stores a value under `key`, in place of any other one, and reports that as `event`.
+fn arrive(data: &mut Data<'_>, key: Key<'_>, taken: TakenValue, event: &'static str) {
+    let entry_ref = data.find(key);
+    let old = data.overwritten_type(key, entry_ref);
+    data.attach(key, taken);
+    data.changed(key, Class::Generic, event);
+    data.announce_overwrite(key, old);
 }
 
 /// Parses and validates a database index.
@@ -266,8 +268,7 @@ fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> 
         let is_blessed =
             data.find(target).is_some_and(|at| data.db_of(target).entry(at).is_blessed());
         let taken = TakenValue { value, expiry, access, is_blessed };
-        data.attach(target, taken);
-        data.changed(target, Class::Generic, "copy_to");
+        arrive(data, target, taken, "copy_to");
     });
     Ok(true)
 }
@@ -294,13 +295,16 @@ fn move_key(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.effect(ctx.args[..3].iter());
     }
 
-    let taken = if can_move { take(&mut ctx.data, key) } else { None };
+    let taken = if can_move { ctx.data.take(key) } else { None };
     let moved = taken.is_some();
     if let Some(taken) = taken {
         ctx.data.changed(key, Class::Generic, "move_from");
         in_db(ctx, db, |data| {
+            let entry_ref = data.find(key);
+            let old = data.overwritten_type(key, entry_ref);
             data.attach(key, taken);
             data.notify(key, Class::Generic, "move_to");
+            data.announce_overwrite(key, old);
         });
     }
     ctx.reply.integer(i64::from(moved));

@@ -1,7 +1,7 @@
 //! Commands on whole databases: DBSIZE, KEYS, RANDOMKEY, FLUSHDB, FLUSHALL, SWAPDB.
 //!
-//! Reads walk the shards one by one and hold one lock at a time (all of them in a transaction);
-//! flushes hold all locks for as long as it takes to unhook the tables, which are freed afterwards.
+//! Reads walk the shards one by one and hold one lock at a time (all of them in a transaction, and
+//! when KEYS repeats its walk); flushes hold all locks for as long as it takes to unhook the tables, which are freed afterwards.
 
 use ochre_base::clock::UnixTime;
 use ochre_base::glob::{Case, is_match_all, matches};
@@ -13,6 +13,7 @@ use ochre_command::pending::Flush;
 use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Group};
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_resp::Reply;
 
 use crate::scan::WALK;
 
@@ -103,22 +104,36 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     let db = ctx.db();
     let shown = Visibility::new(ctx);
     let all = is_match_all(pattern);
-    let mark = ctx.reply.deferred();
-    let mut count = 0;
-    for id in ctx.data.env.shards.ids() {
-        let reply = &mut ctx.reply;
-        ctx.data.with_shard(id, |shard| {
-            for key in shard.view(db).keys() {
-                if reply.is_full() {
-                    return;
-                }
-                let fits = all || matches(pattern, key.name, Case::Sensitive);
-                if key.is_live(shown.now) && fits && shown.is_here(key.name) {
-                    reply.bulk(key.name);
-                    count += 1;
-                }
+    let list = |shard: &Shard, reply: &mut Reply<'_>| {
+        let mut count = 0;
+        for key in shard.view(db).keys() {
+            if reply.is_full() {
+                break;
             }
-        });
+            let fits = all || matches(pattern, key.name, Case::Sensitive);
+            if key.is_live(shown.now) && fits && shown.is_here(key.name) {
+                reply.bulk(key.name);
+                count += 1;
+            }
+        }
+        count
+    };
+
+    let shards = ctx.data.env.shards;
+    let moves = shards.moves();
+    let start = ctx.reply.len();
+    let mut mark = ctx.reply.deferred();
+    let mut count = 0;
+    for id in shards.ids() {
+        count += ctx.data.with_shard(id, |shard| list(shard, &mut ctx.reply));
+    }
+
+    // The walk may have missed a key that has moved between two shards, or met it twice.
+    if shards.moves() != moves && !ctx.data.locked.holds_all() && !ctx.reply.is_full() {
+        ctx.reply.truncate(start);
+        mark = ctx.reply.deferred();
+        count = 0;
+        shards.visit_at_one_moment(|shard| count += list(shard, &mut ctx.reply));
     }
     ctx.reply.finish_array(mark, count);
     Ok(())
@@ -300,6 +315,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             }
         }
         ctx.data.work.ready.append(&mut ready);
+        ctx.data.work.pushes().flushed = true;
         ctx.data.work.counts.dirty += 1;
     }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use ochre_base::clock::{AtomicTime, UnixTime};
 use ochre_base::lock_waits::Spinning;
+use ochre_base::padded::CachePadded;
 use ochre_types::table::{EntryRef, prefetch_for_write};
 use smallvec::SmallVec;
 
@@ -187,6 +188,8 @@ pub struct Shards {
     pub curve: Curve,
     /// The dictionaries of compressed values, and the rule for using them.
     pub compression: Compression,
+    /// See [`Shards::moves`].
+    moves: CachePadded<std::sync::atomic::AtomicU64>,
 }
 
 /// The held locks, in ascending order.
@@ -250,6 +253,7 @@ impl Shards {
             model: Model::default(),
             curve: Curve::default(),
             compression: Compression::new(count),
+            moves: CachePadded::default(),
         }
     }
 
@@ -332,6 +336,20 @@ impl Shards {
     /// command may be running. The caller must hold no shard.
     pub fn visit<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         visit(self.cell(id).lock().for_change())
+    }
+
+    /// Shows `look` all shards as they are at one moment. It locks them all, and releases each after its
+    /// look. The caller must be admitted for a walk, and hold no shard.
+    pub fn visit_at_one_moment(&self, mut look: impl FnMut(&Shard)) {
+        for guard in Vec::from_iter(self.cells.iter().map(Cell::lock)) {
+            look(&guard.shard);
+        }
+    }
+
+    /// Counts the commits that have deleted a key and created one under the locks of several shards, as
+    /// RENAME does. A walk has seen none of them in part if this number is the same before and after it.
+    pub fn moves(&self) -> u64 {
+        self.moves.load(SeqCst)
     }
 
     /// Like [`Shards::visit`], for the snapshot thread. Waits that it causes are counted separately.
@@ -567,6 +585,13 @@ impl<'k> Locked<'k> {
     /// IDs of the locked shards, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = ShardId> + '_ {
         self.held.guards().iter().map(Guard::id)
+    }
+
+    /// Reports that the holder has deleted a key and created one: see [`Shards::moves`].
+    pub fn note_move(&self) {
+        if self.held.guards().len() > 1 {
+            self.shards.moves.fetch_add(1, SeqCst);
+        }
     }
 
     /// Removes the marks of the locked shards from the census.

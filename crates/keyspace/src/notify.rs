@@ -41,6 +41,10 @@ pub enum Class {
     Module = 1 << 13,
     /// `n`: a key was created.
     New = 1 << 14,
+    /// `o`: a key has got a value that does not derive from its old one.
+    Overwritten = 1 << 20,
+    /// `c`: that value has another type.
+    TypeChanged = 1 << 21,
 }
 
 /// The enabled notifications: [`Class`] bits, plus one for broadcast tracking.
@@ -52,7 +56,7 @@ impl Interest {
     /// subkeys.
     pub const PARTS: u32 = 0b1111 << 16;
     /// The bits of all classes.
-    const CLASSES: u32 = 0b0111_1111_1111_1100;
+    const CLASSES: u32 = 0b11 << 20 | 0b0111_1111_1111_1100;
     /// The bit for broadcast (prefix) tracking, which needs every change.
     pub const PREFIXES: u32 = 1 << 31;
 

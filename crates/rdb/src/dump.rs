@@ -76,7 +76,13 @@ pub fn check_footer(payload: &[u8]) -> Result<u16, RestoreError> {
     let version = u16::from_le_bytes(*version);
     let sum = u64::from_le_bytes(*sum);
     let right = !value.is_empty() && version > 0;
-    if right && sum == Crc64::of(summed) { Ok(version) } else { Err(RestoreError::Footer) }
+    let is_sound = !has_checksum(payload) || sum == Crc64::of(summed);
+    if right && is_sound { Ok(version) } else { Err(RestoreError::Footer) }
+}
+
+/// Whether a payload has a checksum. As in a file, 0 means none. Valkey and older Redis refuse that.
+pub fn has_checksum(payload: &[u8]) -> bool {
+    !payload.ends_with(&[0; 8])
 }
 
 /// Reads a payload's version without verifying the checksum. Requires at least one byte before the

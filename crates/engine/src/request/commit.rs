@@ -50,6 +50,10 @@ pub(crate) fn commit(
         commit_with_pushes(engine, worker, locked, db);
     }
 
+    if std::mem::take(&mut worker.work.has_created) & std::mem::take(&mut worker.work.has_deleted) {
+        locked.note_move();
+    }
+
     if may_change_data && engine.group.is_on() {
         engine.group.last_changes.record(locked, worker.work.logged_to);
     }

@@ -113,7 +113,9 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
 
     if len > 0 {
         let entry_ref = ctx.data.find(target);
+        let old = ctx.data.overwritten_type(target, entry_ref);
         put_raw(&mut ctx.data, target, entry_ref, result, None);
+        ctx.data.announce_overwrite(target, old);
         ctx.data.changed(target, Class::String, "set");
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -290,6 +290,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     let now_ms = ctx.now().unix_ms;
     let old = ctx.data.find(key);
     let is_there = old.is_some();
+    let old_type = ctx.data.overwritten_type(key, old);
     let is_blessed = old.is_some_and(|slot| ctx.data.db_of(key).entry(slot).is_blessed());
     if (given.unwritten && is_written(ctx)?) || (is_there && !given.replace) {
         return Err(BUSY_KEY);
@@ -336,6 +337,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
+    ctx.data.announce_overwrite(key, old_type);
 
     if given.unwritten
         && let Some(written) = &ctx.data.locked.shard(key.hash).written
@@ -386,6 +388,7 @@ fn is_portable(payload: &[u8], value: &LoadedValue, env: &Env<'_>) -> bool {
         if matches!(whole, Value::Stream(_)) || ValueRef::from(whole).expiring_subkeys().is_some());
     ochre_rdb::dump::is_readable_in(payload, oldest(env))
         && !needs_more
+        && ochre_rdb::dump::has_checksum(payload)
         && !env.server.skips_checksums()
 }
 

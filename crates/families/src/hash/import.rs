@@ -101,7 +101,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let entry_ref = data.find(key);
-    data.put(key, entry_ref, NewValue::Whole(Value::Hash(hash)), None);
+    data.overwrite(key, entry_ref, NewValue::Whole(Value::Hash(hash)), None);
     data.changed_by(fields.len(), key, Class::Hash, "hset");
     Holder::Hash.notify(data, key, "hset", &Vec::from_iter(pairs.iter().copied().step_by(2)));
 

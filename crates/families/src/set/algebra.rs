@@ -334,7 +334,7 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     if len > 0 {
         let entry_ref = ctx.data.find(target);
         let value = NewValue::Whole(Value::Set(result));
-        ctx.data.put(target, entry_ref, value, None);
+        ctx.data.overwrite(target, entry_ref, value, None);
         ctx.data.changed(target, Class::Set, operation.event());
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -360,7 +360,7 @@ fn store(
     let entry_ref = ctx.data.find(target);
     if len > 0 {
         log(ctx, target, entry_ref.is_some(), &list);
-        ctx.data.put(target, entry_ref, NewValue::Whole(Value::List(list)), None);
+        ctx.data.overwrite(target, entry_ref, NewValue::Whole(Value::List(list)), None);
         ctx.data.changed_by(len, target, Class::List, "sortstore");
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -99,7 +99,7 @@ fn set_all<'a>(ctx: &mut Ctx<'a>, pairs: &'a [[&'a [u8]; 2]]) {
     for [name, value] in pairs {
         let key = ctx.data.key(name);
         let entry_ref = ctx.data.find(key);
-        ctx.data.put(key, entry_ref, NewValue::Text(value), None);
+        ctx.data.overwrite(key, entry_ref, NewValue::Text(value), None);
         ctx.data.changed(key, Class::String, "set");
     }
 }

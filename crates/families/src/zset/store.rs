@@ -34,7 +34,7 @@ pub(crate) fn store(
     let len = result.len();
     if len > 0 {
         let entry_ref = ctx.data.find(target);
-        ctx.data.put(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
+        ctx.data.overwrite(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
         // As in Redis, a geo search counts its members, and other results count once.
         let changes = if event.starts_with("geo") { len } else { 1 };
         ctx.data.changed_by(changes, target, Class::Zset, event);

@@ -98,7 +98,7 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
     }
     let key = ctx.key(1);
     let entry_ref = ctx.data.find(key);
-    ctx.data.put(key, entry_ref, NewValue::Text(ctx.args[2]), None);
+    ctx.data.overwrite(key, entry_ref, NewValue::Text(ctx.args[2]), None);
     ctx.data.changed(key, Class::String, "set");
     ctx.reply.ok();
     Ok(())
@@ -174,7 +174,7 @@ pub(crate) fn store(
         Some(entry_ref) if keep => ctx.data.expiry_at(key, entry_ref),
         _ => None,
     };
-    ctx.data.put(key, entry_ref, NewValue::Text(value), expiry.or(kept));
+    ctx.data.overwrite(key, entry_ref, NewValue::Text(value), expiry.or(kept));
     ctx.data.changed(key, Class::String, "set");
 
     if let Some(at) = expiry {

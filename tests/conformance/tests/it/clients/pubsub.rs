@@ -270,3 +270,50 @@ fn a_client_is_gone_once_kill_or_quit_has_answered() {
         assert!(replies.concat().contains("tracking-redir-broken"), "{replies:?}");
     }
 }
+
+#[test]
+fn an_overwritten_key_has_the_events_of_redis() {
+    let mut pair = crate::redis_pair(&[]);
+    pair.script(
+        r"
+        CONFIG SET notify-keyspace-events mnKEoc$
+        CONFIG GET notify-keyspace-events
+        CONFIG SET notify-keyspace-events EAoc
+        ",
+    );
+    let mut listeners = pair.connect();
+    for listener in &mut listeners {
+        listener.line("PSUBSCRIBE __keyevent*");
+    }
+
+    for before in ["DEL k", "SET k 1", "RPUSH k a"] {
+        for command in [
+            "SET k v",
+            "SET k v KEEPTTL",
+            "SETEX k 100 v",
+            "GETSET k v",
+            "MSET k v",
+            "INCR k",
+            "APPEND k v",
+            "SETBIT k 1 1",
+            "BITOP NOT k text",
+            "RENAME text k",
+            "COPY text k REPLACE",
+            r#"RESTORE k 0 "\x00\x05hello\x0A\x00\x63\x72\xDF\x76\x65\x34\x20\x0A" REPLACE"#,
+            "SUNIONSTORE k set",
+            "SINTERSTORE k none",
+            "ZUNIONSTORE k 1 set",
+            "SORT set STORE k",
+        ] {
+            pair.script(&format!("FLUSHALL\nSET text 1\nSADD set 1\n{before}\n{command}"));
+            pair.script("PUBLISH __keyevent_end 1");
+            let [ours, theirs] = listeners.each_mut().map(|listener| {
+                let events = std::iter::repeat_with(|| listener.reply());
+                let is_event = |it: &Value| !crate::support::text_of(it).contains("_end");
+                Value::Array(events.take_while(is_event).collect())
+            });
+            pair.compare(&ours, &theirs, &[]);
+        }
+    }
+    pair.finish();
+}

@@ -316,3 +316,21 @@ fn a_script_that_reads_registers_its_keys() {
         assert_eq!(other.info("stats", "tracking_total_keys"), "0");
     }
 }
+
+/// Redis and Valkey do so in the versions after 8.8 and 9.1.
+#[test]
+fn swapping_databases_invalidates_all_caches() {
+    let server = Server::ochre(&[]);
+    let mut other = server.client();
+    for mode in ["", "BCAST"] {
+        let mut client = server.client();
+        client.line("HELLO 3");
+        client.ok(&format!("CLIENT TRACKING on {mode}"));
+        client.line("GET k");
+
+        other.ok("SWAPDB 1 1");
+        assert_eq!(client.shown("PING"), "PONG");
+        other.ok("SWAPDB 0 1");
+        assert!(client.shown("PING").contains("invalidate"), "{mode}");
+    }
+}

@@ -11,6 +11,7 @@ mod slow;
 mod stopping;
 mod stress;
 mod torture;
+mod walks;
 
 /// Fails unless at least two event loops have read requests.
 fn assert_several_loops_ran(server: &ochre_testkit::Server) {

@@ -609,3 +609,16 @@ fn a_stream_keeps_its_ids_and_groups_however_few_entries_are_left() {
     }
     pair.finish();
 }
+
+/// Redis 8.10 logs HIMPORT with such a payload.
+#[test]
+fn a_payload_without_a_checksum_is_restored_and_logged_with_one() {
+    let unsummed = [&HELLO[..HELLO.len() - 8], &[0; 8]].concat();
+    let mut pair = redis_pair(&["--appendonly", "yes", "--appendfsync", "always"]);
+    pair.run(&[&b"RESTORE"[..], b"k", b"0", &unsummed], &[]);
+    pair.script("GET k");
+
+    let log = std::fs::read(pair.ours().dir().join("appendonlydir/appendonly.aof.1.incr.aof"));
+    assert!(log.unwrap().windows(HELLO.len()).any(|bytes| bytes == HELLO));
+    pair.finish();
+}
