@@ -64,6 +64,7 @@ interface ReplyTable {
   'RECORDER SLOW': MapReply<SlowEntry & { args: Bulk[] }>[];
   'RECOVER LIST': MapReply<Deletion>[];
   STRLEN: number;
+  STTL: number[];
   'TS.INFO': MapReply<Record<'firstTimestamp' | 'lastTimestamp', number | bigint>>;
   'TS.RANGE': SeriesRow[];
   TTL: number;
@@ -149,12 +150,13 @@ interface Collection<Raw = Reply, R = Row, Cursor = Word, Cells = { [At in keyof
 }
 
 type HashRow = [field: Bulk, value: Bulk, ttl: number | null];
+type SetRow = [member: Bulk, ttl: number | null];
 
 interface Collections {
   [type: string]: Collection;
   hash: Collection<ScanReply, HashRow>;
   list: Collection<Bulk[], [index: number, value: Bulk], number>;
-  set: Collection<ScanReply, [member: Bulk]>;
+  set: Collection<ScanReply, SetRow>;
   zset: Collection<ScoreRow[], ScoreRow, number>;
   stream: Collection<StreamRow[], StreamRow, string, StreamRow>;
   array: Collection<ArrayRow[], ArrayRow>;

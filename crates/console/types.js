@@ -98,7 +98,10 @@
 /** @typedef {(key: ?Uint8Array) => void} OnKey */
 
 /** @typedef {[Command, Word | null | undefined]} Check A read of the key, and the reply that the user has seen. */
-/** @typedef {{ checks?: Check[], writes: Command[] }} Change Each command has the key as its first argument. */
+/**
+ * Each command has the key as its first argument. `isOfKey` says that the writes act on the whole key.
+ * @typedef {{ checks?: Check[], writes: Command[], isOfKey?: boolean }} Change
+ */
 /** @typedef {[Content, () => Change]} Form Fields, and the change that stores them. */
 /** @typedef {(title: string, form: Form, action?: string) => Promise<boolean>} Edit Opens an editor of one key. */
 /**

@@ -1,6 +1,6 @@
 // Access: who may do what, who was refused, and the certificate.
 
-import { ask, infoOf, partsOf, plain, shown, split } from './api.js';
+import { Failure, ask, infoOf, partsOf, plain, shown, split } from './api.js';
 import { button, date, dialog, dim, duration, field, h, heading, mono, notice, number, region, wide } from './dom.js';
 import { S, t } from './state.js';
 
@@ -38,13 +38,18 @@ function describe(line) {
   ];
 }
 
-function setUser(name = '') {
-  const user = field(t('User'), { value: name, required: true });
+/** @param {string} [name] The user to change; none for a new one. */
+function setUser(name) {
+  const user = field(t('User'), { value: name, required: true, readonly: name != null });
   const rules = field(t('Rules to add, such as: on >password ~cache:* +@read'), { class: 'm', required: true });
-  const note = h('p', {}, t('A change ends the console sessions of that user.'));
-  return dialog('ACL SETUSER', [note, user, rules], t('Save'), () =>
-    ask(['ACL', 'SETUSER', user.input.value, ...split(rules.input.value)]),
-  );
+  const note = name != null && h('p', {}, t('A change ends the console sessions of that user.'));
+  return dialog('ACL SETUSER', [note, user, rules], t('Save'), async () => {
+    // ACL SETUSER both creates and changes.
+    const exists = plain((await ask(['ACL', 'LIST']))[0]).some(line => describe(line)[0] === user.input.value);
+    if (exists && name == null) throw new Failure(t('A user with this name exists.'));
+    if (!exists && name != null) throw new Failure(t('The user was deleted meanwhile.'));
+    await ask(['ACL', 'SETUSER', user.input.value, ...split(rules.input.value)]);
+  });
 }
 
 async function refusals() {

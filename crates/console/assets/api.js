@@ -130,7 +130,7 @@ function parse(bytes) {
 }
 
 // The page sets these. `locked` asks the user to allow changes, and resolves to the answer.
-export const hooks = { loggedOut() {}, locked: async () => false };
+export const hooks = { loggedOut() {}, dbChanged() {}, locked: async () => false };
 
 // The page's half of the session's token. Other ports of this host get the cookie, but not this.
 const TOKEN = 'ochre-token';
@@ -290,14 +290,14 @@ export function unescaped(escaped) {
 }
 
 /**
- * Bytes as text, if they are UTF-8 without control characters. Line feeds and tabs may be allowed.
+ * Bytes as text, if they are UTF-8 without control characters. Line ends and tabs may be allowed.
  * @param {Uint8Array} bytes
  * @param {boolean} hasLines
  * @returns {?string}
  */
 export function readable(bytes, hasLines = false) {
   const decoded = text(bytes);
-  return /[\p{Cc}\p{Cf}\ufffd]/u.test(hasLines ? decoded.replace(/[\n\t]/g, '') : decoded) ? null : decoded;
+  return /[\p{Cc}\p{Cf}\ufffd]/u.test(hasLines ? decoded.replace(/\r?\n|\t/g, '') : decoded) ? null : decoded;
 }
 
 /**
@@ -311,6 +311,22 @@ export const escaped = bytes =>
   }).join('');
 
 /**
+ * Like `escaped`, but each character that is `readable` stays as it is.
+ * @param {Uint8Array} bytes
+ * @param {boolean} hasLines
+ */
+export function withEscapes(bytes, hasLines = false) {
+  let all = '';
+  for (let at = 0; at < bytes.length;) {
+    const length = 1 + [0xc0, 0xe0, 0xf0].filter(first => bytes[at] >= first).length;
+    const character = bytes[at] === 92 ? null : readable(bytes.subarray(at, at + length), hasLines);
+    all += character ?? escaped(bytes.subarray(at, at + 1));
+    at += character == null ? 1 : length;
+  }
+  return all;
+}
+
+/**
  * At most `most` bytes for display. A cut never splits a character.
  * @param {Word} value
  * @param {number} most
@@ -322,5 +338,5 @@ export function shown(value, most = 300, hasLines = false) {
   let end = Math.min(bytes.length, most);
   while (end > most - 3 && end < bytes.length && bytes[end] >> 6 === 2) end--;
   const part = bytes.subarray(0, end);
-  return (readable(part, hasLines) ?? escaped(part)) + (end < bytes.length ? '…' : '');
+  return (readable(part, hasLines) ?? withEscapes(part, hasLines)) + (end < bytes.length ? '…' : '');
 }

@@ -7,7 +7,8 @@
 // Inside an array it checks the whole element, because an insertion gives the index to another element.
 
 import { Failure, bytesOf, present, shown, text } from './api.js';
-import { branch, button, dim, field, h, mono, number, region, size } from './dom.js';
+import { branch, button, dim, field, h, mono, number, size } from './dom.js';
+import { valueRegion } from './seen.js';
 import { askDb, t } from './state.js';
 
 // The memory up to which a part is read whole.
@@ -15,7 +16,6 @@ const SMALL_BYTES = 32768;
 const PAGE = 100;
 // The levels of a small document that are open at first.
 const OPEN_DEPTH = 2;
-const REFRESH = 3;
 
 /** @param {string} source */
 const tokensOf = source => source.match(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g) ?? [];
@@ -269,15 +269,17 @@ export function jsonTree(key, edit) {
   /**
    * @param {JsonPart} part
    * @param {number} levels The levels that are open unless the user has closed them.
+   * @param {Check[]} seen
    * @returns {Promise<Content>}
    */
-  async function item(part, levels) {
+  async function item(part, levels, seen) {
+    if (part.source != null && part.parent?.source == null) seen.push(checkOf(key, part, true));
     const tools = partTools(key, part, edit);
     if (part.type === 'value') return h('li', {}, h('div', {}, labelOf(part), tools));
     const isOpen = toggled.get(part.path) ?? levels > 0;
     const items = [];
     for (const child of isOpen ? await childrenOf(key, part, starts.get(part.path) ?? 0) : []) {
-      items.push(await item(child, levels - 1));
+      items.push(await item(child, levels - 1, seen));
     }
     const inner = isOpen && [pager(part), h('ul', { class: 'tree' }, items)];
     const toggle = () => toggled.set(part.path, !isOpen) && element.reload();
@@ -285,9 +287,9 @@ export function jsonTree(key, edit) {
   }
 
   /** @type {Region} */
-  const element = region(async () => {
+  const element = valueRegion(key, async seen => {
     const [root] = await readParts(key, null, ['']);
-    return root && h('ul', { class: 'tree json' }, await item(root, root.source == null ? 1 : OPEN_DEPTH));
-  }, REFRESH);
+    return root && h('ul', { class: 'tree json' }, await item(root, root.source == null ? 1 : OPEN_DEPTH, seen));
+  });
   return element;
 }

@@ -178,14 +178,13 @@ function wordsOf(pattern) {
   return isGlob(glob) ? glob : textOf(pattern);
 }
 
-/** @param {() => void} changed */
-export function dbChooser(changed) {
+export function dbChooser() {
   const known = new Map([[0, { keys: '0' }], [S.db, { keys: '0' }], ...databases(S.info)]);
   /** @param {[number, Fields]} entry */
   const option = ([db, it]) =>
     h('option', { value: db, selected: db === S.db }, `${t('db')} ${db} (${big(Number(it.keys))})`);
   const onchange = () =>
-    chooseDb(Number(select.value)).then(changed, error => {
+    chooseDb(Number(select.value)).catch(error => {
       select.value = String(S.db);
       select.after(failed(error));
     });
@@ -364,11 +363,8 @@ function showKey(side, key, onChange) {
   }
 }
 
-/**
- * The screen.
- * @param {() => void} redraw
- */
-export function keys(redraw) {
+// The screen.
+export function keys() {
   const input = searchField(
     t('Part of a name, or a pattern'),
     { id: 'pattern', value: S.query.get('find') },
@@ -442,10 +438,7 @@ export function keys(redraw) {
       view.type = type;
       refresh();
     }),
-    dbChooser(() => {
-      showKey(side, null, changed);
-      redraw();
-    }),
+    dbChooser(),
   );
   const actions = [
     button(t('Refresh'), refresh, 'go'),

@@ -7,6 +7,7 @@ import { colour, label, lane, latencyScale, paint, range, series } from './timel
 
 const BUCKETS = 22;
 const GROUPS_MAX = 20;
+const CALLERS_MAX = 5;
 
 /** @param {Pen} pen */
 function heat(pen) {
@@ -179,6 +180,17 @@ async function slowGroups() {
   return { groups, own: inPeriod.length - others.length };
 }
 
+/**
+ * One line for each user and client name among some calls, the most frequent first. It has the last address.
+ * @param {SlowCall[]} calls
+ */
+function callers(calls) {
+  const all = [...Map.groupBy(calls, it => `${it.user} ${it.name}`).values()].sort((a, b) => b.length - a.length);
+  const lines = all.slice(0, CALLERS_MAX).map(own => (all.length > 1 ? `${own.length} × ` : '') + by(own[0]));
+  if (all.length > CALLERS_MAX) lines.push(t('And {0} more.', all.length - CALLERS_MAX));
+  return lines.map(line => h('div', { class: 'dim wrap' }, line));
+}
+
 /** @param {string} words */
 const remark = words => [label(''), lane(() => {}, 60), h('div', { class: 'end' }, words)];
 
@@ -216,7 +228,7 @@ export function latency() {
           h('b', {}, t('max {0}', micros(worst.usec))),
           ', ',
           t('calls: {0}', calls.length),
-          h('div', { class: 'dim wrap' }, by(worst)),
+          callers(calls),
         ),
         open === key && details(name, worst),
       ];

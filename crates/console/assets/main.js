@@ -12,7 +12,7 @@ import { keys } from './keys.js';
 import { latency } from './latency.js';
 import { nodes } from './nodes.js';
 import { overview } from './overview.js';
-import { prompt, resetPrompt } from './prompt.js';
+import { prompt, resetPrompt, updateSign } from './prompt.js';
 import { recovery } from './recovery.js';
 import { settings } from './settings.js';
 import { S, chooseDb, go, store, t } from './state.js';
@@ -27,7 +27,7 @@ const SILENCE_MS = 5000;
 
 /**
  * Each screen's id, function, name, and short name for a phone.
- * @returns {[string, (redraw: () => void) => Content, string, string?][]}
+ * @returns {[string, () => Content, string, string?][]}
  */
 const screens = () => [
   ['overview', overview, t('Overview')],
@@ -169,7 +169,7 @@ function header() {
 function drawScreen() {
   const [, render, name] = present(screens().find(([id]) => id === S.screen));
   document.title = `${name} - ${location.hostname} - Ochre`;
-  fill($('#main'), h('p', { class: 'lost', id: 'lost', role: 'alert', hidden: true }), render(draw));
+  fill($('#main'), h('p', { class: 'lost', id: 'lost', role: 'alert', hidden: true }), render());
   showLost();
 }
 
@@ -355,6 +355,17 @@ function login(message = '') {
 }
 
 hooks.loggedOut = () => S.session && login(t('The session has ended.'));
+hooks.dbChanged = () => {
+  document.querySelectorAll('dialog').forEach(it => it.close());
+  // A link names its own database. Any other open key belongs to the old one.
+  if (S.query.get('db') !== String(S.db)) S.query.delete('key');
+  if (S.query.has('db') || S.screen === 'keys') {
+    S.query.set('db', String(S.db));
+    history.replaceState(null, '', `#${S.screen}?${S.query}`);
+  }
+  updateSign();
+  if (S.session) draw();
+};
 hooks.locked = () =>
   dialog(
     t('Allow changes?'),

@@ -1,6 +1,19 @@
 // The command line over any screen. Its hints come from the server's COMMAND DOCS.
 
-import { Failure, Pairs, ask, escaped, infoOf, plain, present, readable, run, split, text } from './api.js';
+import {
+  Failure,
+  Pairs,
+  ask,
+  escaped,
+  infoOf,
+  plain,
+  present,
+  readable,
+  run,
+  split,
+  text,
+  withEscapes,
+} from './api.js';
 import { $, dialog, explain, fill, h, number } from './dom.js';
 import { databases } from './overview.js';
 import { S, chooseDb, go, runDb, t } from './state.js';
@@ -30,7 +43,7 @@ function format(value, limit, indent = '') {
   if (value instanceof Failure) return `(error) ${explain(value)}`;
   if (value instanceof Uint8Array) {
     const part = value.subarray(0, BYTES_MAX);
-    return `"${readable(part) ?? escaped(part)}"${value.length > BYTES_MAX ? `… (${number(value.length)} B)` : ''}`;
+    return `"${readable(part) ?? withEscapes(part)}"${value.length > BYTES_MAX ? `… (${number(value.length)} B)` : ''}`;
   }
   if (value == null) return '(nil)';
   if (typeof value === 'string') return value.trimEnd();
@@ -133,6 +146,7 @@ async function execute(words) {
     transaction = name === 'MULTI' ? [] : null;
     return 'OK';
   }
+  if (transaction && name === 'SELECT') return new Failure(t('Select the database before MULTI.'));
   if (transaction && name !== 'EXEC') {
     transaction.push(words);
     return 'QUEUED';
@@ -213,12 +227,16 @@ function commandInput(ghost) {
   return input;
 }
 
+const sign = () => `${location.hostname}${S.db ? `[${S.db}]` : ''}${transaction ? '(TX)' : ''}>`;
+
+// Shows the chosen database in the command line.
+export const updateSign = () => document.getElementById('sign')?.replaceChildren(sign());
+
 export function prompt(isOpen = true) {
   const box = Object.assign($('#cmd'), { hidden: !isOpen, ariaLabel: t('Command line') });
   if (!isOpen) return $('#main').focus({ preventScroll: true });
   const ghost = h('div', { class: 'ghost', 'aria-hidden': true });
   const input = commandInput(ghost);
-  const sign = `${location.hostname}${S.db ? `[${S.db}]` : ''}${transaction ? '(TX)' : ''}>`;
   /** @param {Event} event */
   async function onsubmit(event) {
     event.preventDefault();
@@ -226,10 +244,11 @@ export function prompt(isOpen = true) {
     if (!line || input.readOnly) return;
     typed.push(line);
     input.readOnly = true;
+    const before = sign();
     const reply = await execute(split(line)).catch(error =>
       error instanceof Failure ? error : new Failure(explain(error)),
     );
-    log.push({ line: `${sign} ${line}`, reply, most: ELEMENTS_MAX });
+    log.push({ line: `${before} ${line}`, reply, most: ELEMENTS_MAX });
     log.splice(0, log.length - 20);
     if (!box.hidden) prompt();
   }
@@ -241,7 +260,7 @@ export function prompt(isOpen = true) {
     h(
       'form',
       { onsubmit },
-      h('span', { class: 'p', 'aria-hidden': true }, sign),
+      h('span', { class: 'p', id: 'sign', 'aria-hidden': true }, sign()),
       h('div', { class: 'in' }, ghost, input),
       h('button', { type: 'button', onclick: () => prompt(false) }, t('Close')),
     ),

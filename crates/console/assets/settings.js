@@ -32,7 +32,9 @@ function change(it) {
   const value = field(t('Value'), {
     class: 'm',
     type: it.isSecret ? 'password' : 'text',
+    // A secret is not shown, so an empty field does not mean that the user has emptied it.
     value: it.isSecret ? '' : it.value,
+    required: Boolean(it.isSecret),
   });
   const preview = h('code', { class: 'sh' });
   const show = () =>
@@ -44,6 +46,18 @@ function change(it) {
   );
 }
 
+/** @param {Directive} it */
+const removeSecret = it =>
+  dialog(
+    t('Remove {0}?', it.name),
+    [
+      it.name === 'requirepass' && h('p', { class: 'red' }, t('Every client can then connect without a password.')),
+      h('code', { class: 'sh' }, `CONFIG SET ${it.name} ""`),
+    ],
+    t('Remove'),
+    () => ask(['CONFIG', 'SET', it.name, '']),
+  );
+
 export function settings() {
   const filter = h('input', {
     type: 'search',
@@ -54,6 +68,8 @@ export function settings() {
   const list = region(async element => {
     const all = await load();
     const rows = h('div');
+    /** @param {boolean} isDone */
+    const changed = isDone => (isDone ? element.reload() : undefined);
     /** @param {Directive} it */
     const row = it => [
       [h('b', { class: 'm' }, it.name), h('div', { class: 'dim', lang: 'en' }, it.doc.replaceAll('`', ''))],
@@ -61,7 +77,10 @@ export function settings() {
         mono(it.isSecret && it.value ? '••••••' : it.value || '""'),
         it.isChanged && h('div', {}, dim(t('default {0}', it.usual || '""'))),
       ],
-      !it.isFixed && button(t('Edit'), () => change(it).then(isDone => (isDone ? element.reload() : undefined)), ''),
+      !it.isFixed && [
+        button(t('Edit'), () => change(it).then(changed), ''),
+        Boolean(it.isSecret && it.value) && button(t('Remove'), () => removeSecret(it).then(changed), ''),
+      ],
     ];
     function applyFilter() {
       const words = filter.value.toLowerCase();

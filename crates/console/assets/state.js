@@ -1,6 +1,6 @@
 // The state that all screens share, and the words of the chosen language.
 
-import { ask, run } from './api.js';
+import { ask, hooks, run } from './api.js';
 import { zh } from './words.js';
 
 /** @param {'lang' | 'theme'} name */
@@ -77,10 +77,16 @@ const prelude = () => [
 /** @param {Command[]} commands */
 const withPrelude = commands => [...prelude(), ...commands];
 
-/** @param {number} db */
+/**
+ * The only way to another database. All that shows the old one is drawn again, because its buttons would
+ * act on the new one.
+ * @param {number} db
+ */
 export async function chooseDb(db) {
   if (db) await ask(['SELECT', db]);
+  if (db === S.db) return;
   S.db = db;
+  hooks.dbChanged();
 }
 
 /**

@@ -1,9 +1,10 @@
 // The one path by which the editors write. It refuses if another client has changed what the user saw.
 //
-// A script compares and writes in one step, so no write can come between.
+// A script compares and writes in one step, so no write can come between. After a refusal, the user may
+// save anyway. That replaces only the version that the refusal has shown.
 
-import { Failure, bytesOf, shown, text } from './api.js';
-import { h, table } from './dom.js';
+import { Failure, bytesOf, escaped, shown, text } from './api.js';
+import { button, h, table } from './dom.js';
 import { askDb, t } from './state.js';
 
 // The arguments are the number of checks, the checks, and the writes. A command is its name, the number
@@ -42,6 +43,8 @@ for _, write in ipairs(writes) do redis.call(unpack(write)) end`;
 // The bytes that are shown around a difference, and at most of the difference itself.
 const CONTEXT = 40;
 const DIFFERENCE_MAX = 2000;
+// The types whose editors can create a key again that has been deleted.
+const RENEWABLE = ['string', 'hash', 'set', 'zset'];
 
 /** @param {Command} command A command whose first argument is the key. */
 const counted = ([name, , ...rest]) => [name, rest.length, ...rest];
@@ -93,27 +96,80 @@ function difference(before, now) {
 }
 
 /**
- * Runs the writes of a change if the key still has this type, and all its checks hold. Otherwise
- * throws a Failure whose `detail` shows the difference.
+ * Runs the writes if all checks hold. Otherwise resolves to the index of the first that fails, and its reply.
  * @param {Uint8Array} key
- * @param {string} type As TYPE gives it; `none` for a new key.
- * @param {Change} change
+ * @param {Check[]} checks
+ * @param {Command[]} writes
  */
-export async function store(key, type, { checks = [], writes }) {
-  /** @type {Check[]} */
-  const all = [[['TYPE', key], type], ...checks];
-  const words = all.flatMap(([command, expected]) => [marked(expected), ...counted(command)]);
-  const [refusal] = await askDb(['EVAL', SCRIPT, 1, key, all.length, ...words, ...writes.flatMap(counted)]);
-  if (refusal == null) return;
-  const [at, now] = /** @type {[number, ?Word]} */ (refusal);
-  if (at === 0) {
-    const why = type === 'none' ? t('A key with this name exists.') : t('The key was deleted or replaced meanwhile.');
-    throw new Failure(`${why} ${t('Nothing was saved.')}`);
-  }
-  const failure = new Failure(`${t('The server has another value than the one you saw.')} ${t('Nothing was saved.')}`);
-  const [[name], expected] = all[at];
+async function attempt(key, checks, writes) {
+  const words = checks.flatMap(([command, expected]) => [marked(expected), ...counted(command)]);
+  const [refusal] = await askDb(['EVAL', SCRIPT, 1, key, checks.length, ...words, ...writes.flatMap(counted)]);
+  return /** @type {?[number, ?Word]} */ (refusal);
+}
+
+/**
+ * The difference that a check has found. A dump means nothing to the user.
+ * @param {Check} check
+ * @param {?Word} now
+ */
+function finding([[name], expected], now) {
   // JSON.GET replies with a list of its matches.
   /** @param {Check[1]} it */
   const bare = it => (name === 'JSON.GET' && it != null ? String(text(it)).slice(1, -1) || null : it);
-  throw Object.assign(failure, { detail: difference(bare(expected), bare(now)) });
+  return name !== 'DUMP' && difference(bare(expected), bare(now));
+}
+
+/**
+ * A button that calls `accept`, and confirms its dialog again.
+ * @param {string} action
+ * @param {() => unknown} accept
+ */
+function anyway(action, accept) {
+  const element = button(t('{0} anyway', action), () => {
+    element.disabled = true;
+    accept();
+    element.form?.requestSubmit();
+  });
+  return h('div', { class: 'more' }, element);
+}
+
+/**
+ * The function by which one dialog stores its change. It runs the writes if the key still has this type, and all
+ * checks hold. Otherwise it throws a Failure whose `detail` shows the difference, and offers to go on.
+ * @param {Uint8Array} key
+ * @param {string} type As TYPE gives it; `none` for a new key.
+ * @param {string} action The label of the dialog's button.
+ * @returns {(change: Change) => Promise<void>}
+ */
+export function storeFor(key, type, action) {
+  /** @type {Map<string, ?Word>} The newer replies that the user has agreed to replace, by their commands. */
+  const accepted = new Map();
+  /** @type {?string} If set, the key must have this type, and its value does not matter. */
+  let onlyType = null;
+  /** @param {Command} command */
+  const idOf = command => JSON.stringify(command.map(word => escaped(bytesOf(word))));
+  /** @type {(check: Check) => Check} */
+  const updated = ([command, seen]) => [command, accepted.has(idOf(command)) ? accepted.get(idOf(command)) : seen];
+
+  return async ({ checks = [], writes, isOfKey = false }) => {
+    /** @type {Check[]} */
+    const all = [[['TYPE', key], onlyType ?? type], ...(onlyType ? [] : checks.map(updated))];
+    const refusal = await attempt(key, all, writes);
+    if (refusal == null) return;
+
+    const [at, now] = refusal;
+    /** @type {(why: string, detail: Content) => Failure} */
+    const failure = (why, detail) => Object.assign(new Failure(`${why} ${t('Nothing was saved.')}`), { detail });
+    if (at === 0) {
+      const canRenew = !isOfKey && text(now) === 'none' && RENEWABLE.includes(type);
+      const why = type === 'none' ? t('A key with this name exists.') : t('The key was deleted or replaced meanwhile.');
+      throw failure(why, canRenew && anyway(action, () => (onlyType = 'none')));
+    }
+    // A busy key would otherwise never be deleted.
+    const accept = () => (isOfKey ? (onlyType = type) : accepted.set(idOf(all[at][0]), now));
+    throw failure(t('The server has another value than the one you saw.'), [
+      finding(all[at], now),
+      anyway(action, accept),
+    ]);
+  };
 }

@@ -147,13 +147,12 @@ function tail() {
   ];
 }
 
-/** @param {() => void} redraw */
-export const streams = redraw => [
+export const streams = () => [
   h('h1', { class: 'sr' }, t('Streams and channels')),
   h(
     'div',
     { class: 'cols half' },
-    h('section', {}, heading('h2', t('Streams')), h('div', { class: 'find' }, dbChooser(redraw)), streamList()),
+    h('section', {}, heading('h2', t('Streams')), h('div', { class: 'find' }, dbChooser()), streamList()),
     h('section', {}, heading('h2', t('Channels')), region(channels, 10), heading('h2', t('Live tail')), tail()),
   ),
 ];

@@ -1,6 +1,6 @@
 // Deletion by pattern. It removes exactly the names that it has counted, whatever they hold by then.
 
-import { Failure, shown } from './api.js';
+import { Failure, orNull, plain, run, shown } from './api.js';
 import { dialog, field, fill, h, mono, number } from './dom.js';
 import { isFinished, matching, scan, searchFor, sortedNames, typed } from './scan.js';
 import { S, runDb, t } from './state.js';
@@ -83,6 +83,16 @@ async function remove(search, progress) {
 }
 
 /**
+ * Whether the server is known to hold the files for a deletion of so many keys.
+ * @param {number} total
+ */
+async function canBeUndone(total) {
+  if (total < MASS_KEYS || S.info.aof_enabled !== '1' || S.info.cluster_enabled !== '0') return false;
+  const [settings] = await run([['CONFIG', 'GET', 'recovery-hold']]);
+  return Number(plain(orNull(settings))?.['recovery-hold']) > 0;
+}
+
+/**
  * Opens the two dialogs. Resolves when keys may have gone, to whether the user got as far as the preview.
  * @param {string} words The proposed pattern.
  * @param {string} type Empty for all types.
@@ -94,7 +104,6 @@ export async function sweep(words, type) {
   // Sorting a million names would take seconds.
   const sample = { ...search, found: new Map([...search.found].slice(0, PREVIEW)) };
   const progress = h('p', {});
-  const canBeUndone = total >= MASS_KEYS && S.info.aof_enabled === '1' && S.info.cluster_enabled === '0';
   const content = [
     h('p', {}, mono(search.words), ` · ${t('db')} ${S.db}`, type && ` · ${type}`),
     h(
@@ -105,7 +114,7 @@ export async function sweep(words, type) {
     total > PREVIEW && h('p', {}, t('And {0} more.', number(total - PREVIEW))),
     !isFinished(search) && h('p', {}, t('More keys match. Repeat the deletion for those.')),
     S.info.cluster_enabled === '1' && h('p', {}, t('The console of each node searches only its own keys.')),
-    !canBeUndone && h('p', { class: 'red' }, t('Do not count on Recovery to undo this.')),
+    !(await canBeUndone(total)) && h('p', { class: 'red' }, t('Do not count on Recovery to undo this.')),
     progress,
   ];
   await dialog(t('Delete {0} keys?', number(total)), content, t('Delete'), () => remove(search, progress), CAN_STOP);

@@ -1,6 +1,18 @@
 // The viewer and the editors of one key. A value is read in pages of 100 elements or 64 KB.
 
-import { Failure, bytesOf, escaped, orNull, plain, readable, shown, split, text, unescaped } from './api.js';
+import {
+  Failure,
+  bytesOf,
+  escaped,
+  orNull,
+  plain,
+  readable,
+  shown,
+  split,
+  text,
+  unescaped,
+  withEscapes,
+} from './api.js';
 import { DECODED_MAX, decode } from './decode.js';
 import {
   bar,
@@ -22,16 +34,15 @@ import {
 } from './dom.js';
 import { jsonTree, prettyJson } from './json.js';
 import { globOf, isFinished, keepSearching, scan, searchField, searchFor, sortedNames, typed } from './scan.js';
+import { REFRESH, seenIn, valueRegion } from './seen.js';
 import { seriesChart } from './series.js';
 import { askDb, runDb, t } from './state.js';
-import { store } from './store.js';
+import { storeFor } from './store.js';
 
 const PAGE = 100;
 const PAGE_BYTES = 65536;
 // The part of a decoded value that a row shows.
 const LINE_BYTES = 120;
-// The seconds after which an open key is read again.
-const REFRESH = 3;
 
 /** @returns {Fields} */
 export const typeNames = () => ({
@@ -64,13 +75,18 @@ export const typeOptions = () =>
  * @param {boolean} hasLines
  */
 function bytesField(name, bytes = new Uint8Array(), hasLines = false) {
-  const asText = readable(bytes, hasLines);
+  const lines = readable(bytes, hasLines);
+  // A textarea has only LF. CRLF is put back if all lines end so; a mixture needs escapes.
+  const ends = [...new Set(lines?.match(/\r?\n/g))];
+  const asText = ends.length > 1 ? null : lines;
   const element = field(asText == null ? t('{0}, with escapes', name) : name, {
     tag: hasLines ? 'textarea' : 'input',
     class: 'm',
-    value: asText ?? escaped(bytes),
+    value: asText ?? withEscapes(bytes, hasLines),
   });
-  return Object.assign(element, { read: () => (asText == null ? unescaped : bytesOf)(element.input.value) });
+  const read = () =>
+    asText == null ? unescaped(element.input.value) : bytesOf(element.input.value.replaceAll('\n', ends[0] ?? '\n'));
+  return Object.assign(element, { read });
 }
 
 /** @param {number} ttl */
@@ -121,6 +137,43 @@ async function withTtls(key, rows) {
 }
 
 /**
+ * Adds its TTL to each member of a set.
+ * @param {Uint8Array} key
+ * @param {Bulk[]} members
+ * @returns {Promise<SetRow[]>}
+ */
+async function withMemberTtls(key, members) {
+  const [ttls] = members.length ? await runDb([['STTL', key, 'MEMBERS', members.length, ...members]]) : [];
+  return members.map((member, at) => [member, orNull(ttls)?.[at] ?? null]);
+}
+
+/**
+ * The editor of a member of a set. A new name keeps the TTL.
+ * @param {Uint8Array} key
+ * @param {SetRow} [row]
+ * @returns {Form}
+ */
+function memberForm(key, row) {
+  const member = bytesField(t('Member'), row?.[0]);
+  const ttl = secondsField(row?.[1] ?? -1);
+  const shownTtl = ttl.input.value;
+  /** @returns {Change} */
+  function change() {
+    const name = member.read();
+    const isSameMember = same(row?.[0], name);
+    if (isSameMember && ttl.input.value === shownTtl) return { writes: [] };
+    const hadTtl = shownTtl !== '';
+    /** @type {Check[]} A TTL that the user has not seen would be dropped. */
+    const checks = row && !hadTtl ? [[['SPEXPIRETIME', key, 'MEMBERS', 1, row[0]], -1]] : [];
+    const add = ttl.input.value ? ['SADDEX', key, 'EX', ttl.input.value, 'MEMBERS', 1, name] : ['SADD', key, name];
+    if (isSameMember) return { checks, writes: [ttl.input.value ? add : ['SPERSIST', key, 'MEMBERS', 1, name]] };
+    checks.push([['SISMEMBER', key, name], 0]);
+    return { checks, writes: row ? [add, ['SREM', key, row[0]]] : [add] };
+  }
+  return [[member, ttl], change];
+}
+
+/**
  * One page of the fields of a hash that match a search. The scan reads only names.
  * @param {Uint8Array} key
  * @param {Search} search
@@ -159,7 +212,7 @@ const TYPES = {
         const expiry = keepsTtl ? ['KEEPTTL'] : ttl.input.value ? ['EX', ttl.input.value] : [];
         const writes = [['HSETEX', key, ...expiry, 'FIELDS', 1, ...pair]];
         /** @type {Check[]} A TTL that another client has set would be dropped. */
-        const checks = row?.[2] === -1 && !keepsTtl ? [[['HTTL', key, 'FIELDS', 1, row[0]], -1]] : [];
+        const checks = row && !shownTtl && !keepsTtl ? [[['HPEXPIRETIME', key, 'FIELDS', 1, row[0]], -1]] : [];
         if (isSameField) return { checks, writes };
         checks.push([['HGET', key, name.read()], null]);
         return { checks, writes: row ? [...writes, ['HDEL', key, row[0]]] : writes };
@@ -194,14 +247,10 @@ const TYPES = {
   set: {
     count: 'SCARD',
     read: (key, cursor = 0) => ['SSCAN', key, cursor, 'COUNT', PAGE],
-    rows: ([cursor, members]) => [members.map(member => [member]), text(cursor) === '0' ? null : text(cursor)],
-    columns: () => [t('Member')],
-    cells: ([member]) => [cell(member)],
-    form(key, row) {
-      const member = bytesField(t('Member'), row?.[0]);
-      const renamed = () => (row && !same(row[0], member.read()) ? [['SREM', key, row[0]]] : []);
-      return [[member], () => ({ writes: [['SADD', key, member.read()], ...renamed()] })];
-    },
+    rows: async ([cursor, all], key) => [await withMemberTtls(key, all), text(cursor) === '0' ? null : text(cursor)],
+    columns: () => [t('Member'), [t('Expires in'), 'num']],
+    cells: ([member, ttl]) => [cell(member), ttl != null && ttl >= 0 && duration(ttl)],
+    form: memberForm,
     check: (key, [member]) => [['SISMEMBER', key, member], 1],
     remove: (key, [member]) => [['SREM', key, member]],
   },
@@ -331,8 +380,10 @@ const SKETCHES = {
  */
 const editorOf =
   (key, type, onStored = async () => {}) =>
-  (title, [fields, change], action = t('Save')) =>
-    dialog(title, fields, action, () => store(key, type, change()).then(onStored));
+  (title, [fields, change], action = t('Save')) => {
+    const store = storeFor(key, type, action);
+    return dialog(title, fields, action, () => store(change()).then(onStored));
+  };
 
 /**
  * Makes a form's change depend on a row being as it was read.
@@ -387,10 +438,11 @@ function stringValue(key, edit) {
     }
     return button(name, onclick, 'go');
   }
-  const element = region(async () => {
+  const element = valueRegion(key, async seen => {
     /** @type {['GETRANGE', ...Command]} */
     const command = ['GETRANGE', key, start, start + PAGE_BYTES - 1];
     const [bytes, length] = await askDb(command, ['STRLEN', key]);
+    seen.push([command, bytes], [['STRLEN', key], length]);
     const decoded = start === 0 && (await decodeString(key, bytes, length));
     if (decoded && !isRaw) {
       return [
@@ -429,7 +481,7 @@ function stringValue(key, edit) {
       ),
       h('code', { class: 'sh' }, commandLine(command)),
     ];
-  }, REFRESH);
+  });
   return element;
 }
 
@@ -491,7 +543,7 @@ function collection(key, type, edit) {
     cursors = newCursors;
     element.reload();
   }
-  const element = region(async () => {
+  const element = valueRegion(key, async seen => {
     const current = search;
     const cursor = cursors.at(-1);
     const command = type.read(key, cursor);
@@ -499,6 +551,8 @@ function collection(key, type, edit) {
       ? await foundFields(key, current, Number(cursor ?? 0))
       : await type.rows((await askDb(command))[0], key, cursor);
     const [count] = type.count ? await runDb([[type.count, key]]) : [];
+    if (type.count && typeof count === 'number') seen.push([[type.count, key], count]);
+    seen.push(...rows.flatMap(row => (type.check ? [type.check(key, row)] : [])));
     const budget = { bytes: DECODED_MAX };
     const cells = [];
     for (const row of rows) cells.push(await tableRow(key, type, row, rows, edit, budget));
@@ -518,7 +572,7 @@ function collection(key, type, edit) {
       ),
       !current && h('code', { class: 'sh' }, commandLine(command)),
     ];
-  }, REFRESH);
+  });
   return [type === TYPES.hash && h('div', { class: 'find' }, input), element];
 }
 
@@ -580,12 +634,16 @@ export const groupTable = groups =>
  * @param {string} type
  * @param {number} ttl
  * @param {?number} bytes
- * @param {?Check} check
+ * @param {Element} view Shows the key's value.
  * @param {OnKey} onChange
  */
-function keyTools(key, type, ttl, bytes, check, onChange) {
+function keyTools(key, type, ttl, bytes, view, onChange) {
   /** @type {Edit} */
-  const edit = (title, form, action) => editorOf(key, type)(title, guarded(check, form), action);
+  function edit(title, [fields, change], action) {
+    // The key may be a lock that has got another holder, so its value must be the one that is shown at the click.
+    const checks = seenIn(view);
+    return editorOf(key, type)(title, [fields, () => ({ ...change(), checks, isOfKey: true })], action);
+  }
   function expire() {
     const seconds = secondsField(ttl);
     edit(shown(key), [
@@ -635,13 +693,13 @@ async function measure(key, type) {
 }
 
 /**
- * The line of facts about a key, and its buttons. Calls `onReplaced` when the key no longer has `type`.
+ * The line of facts about a key, and its buttons. Reloads `view` when the key no longer has `type`.
  * @param {Uint8Array} key
  * @param {string} type
  * @param {OnKey} onChange
- * @param {() => void} onReplaced
+ * @param {Region} view
  */
-function facts(key, type, onChange, onReplaced) {
+function facts(key, type, onChange, view) {
   /**
    * @param {string} name
    * @param {string} value
@@ -649,13 +707,10 @@ function facts(key, type, onChange, onReplaced) {
   const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
   return region(async () => {
     const [typeNow, ttl] = await askDb(['TYPE', key], ['TTL', key]);
-    if (typeNow !== type) onReplaced();
+    if (typeNow !== type) view.reload();
     if (type === 'none') return notice(t('This key does not exist'));
     const [bytes, count] = await measure(key, type);
-    // A short string may be a lock that has got another holder, so its value must be the one that was shown.
-    const [start] = type === 'string' ? await runDb([['GETRANGE', key, 0, PAGE_BYTES]]) : [];
-    /** @type {?Check} */
-    const check = start instanceof Uint8Array && start.length <= PAGE_BYTES ? [['GET', key], start] : null;
+    const [flags] = await runDb([['BLESS', 'GET', key]]);
     const kind = kindOf(type);
     return [
       h(
@@ -665,8 +720,9 @@ function facts(key, type, onChange, onReplaced) {
         bytes != null && fact(t('in memory'), size(bytes)),
         TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
+        Array.isArray(flags) && flags.length > 0 && h('span', {}, h('b', {}, t('blessed: never evicted'))),
       ),
-      keyTools(key, type, ttl, bytes, check, onChange),
+      keyTools(key, type, ttl, bytes, view, onChange),
     ];
   }, REFRESH);
 }
@@ -681,7 +737,7 @@ export function viewer(key, onChange) {
     const [type] = await askDb(['TYPE', key]);
     const title = h('h2', {}, chip(type === 'none' ? 'line' : kindOf(type)), shown(key, 1000) || '""');
     // A region that is not on the page at the next refresh is forgotten, so this one is made last.
-    const head = () => [title, facts(key, type, onChange, element.reload)];
+    const head = () => [title, facts(key, type, onChange, element)];
     if (type === 'none') return head();
     const regions = () => /** @type {Region[]} */ ([...element.querySelectorAll('.region')]);
     const reload = () => Promise.all(regions().map(it => it.reload()));
@@ -695,7 +751,7 @@ export function viewer(key, onChange) {
     function value() {
       if (type === 'string') return stringValue(key, edit);
       if (type === 'ReJSON-RL') return jsonTree(key, edit);
-      if (!TYPES[type]) return region(() => sketch(key, type, edit), REFRESH);
+      if (!TYPES[type]) return valueRegion(key, () => sketch(key, type, edit));
       return [type === 'TSDB-TYPE' && seriesChart(key), collection(key, TYPES[type], edit)];
     }
     const groups = type === 'stream' ? (plain(orNull((await runDb([['XINFO', 'GROUPS', key]]))[0])) ?? []) : [];

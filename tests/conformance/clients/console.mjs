@@ -1,6 +1,6 @@
 // Drives the console in Chromium. Arguments: the run, the server's port, the console's port, and a user.
 //
-// The run is `quick`, `all`, `browse`, `sentinel`, `group` or `cluster`. Every visit fails on an axe-core violation, an
+// The run is `quick`, `all`, `browse`, `harm`, `sentinel`, `group` or `cluster`. Every visit fails on an axe-core violation, an
 // error of the page, a foreign request or sideways scrolling.
 // OCHRE_CONSOLE_PICTURES names a directory for a screenshot of each visit.
 
@@ -105,6 +105,7 @@ async function tour(page, state, screens = SCREENS) {
   }
 }
 
+const run = line => redis.call(...line.split(' '));
 const sees = (page, words) => page.getByText(words).first().waitFor();
 const press = (within, name) => within.getByRole('button', { name, exact: true }).last().click();
 
@@ -246,7 +247,6 @@ async function editors(page) {
 async function concurrentEdits(page) {
   const view = page.locator('.view');
   const dialog = page.locator('dialog');
-  const run = line => redis.call(...line.split(' '));
   const cases = [
     ['JSON.SET shared $ {"paid":true,"street":"a"}', 'JSON.SET shared $.paid false', 'JSON.GET shared', 'fals'],
     ['SET shared 一二三', 'SET shared 一两三', 'GET shared', '两'],
@@ -513,6 +513,201 @@ async function tailAndSettings(page) {
   assert.deepEqual(await redis.config('GET', 'console-label'), ['console-label', 'production']);
 }
 
+async function typeCommand(page, line) {
+  await page.getByLabel('Command to run').fill(line);
+  await page.keyboard.press('Enter');
+  await sees(page.getByRole('log'), line);
+}
+
+// Clicks that could destroy something by surprise, and facts that the user needs before such a click.
+const HARMS = {
+  async 'the screen and the command line show the database that they use'(page) {
+    await redis.pipeline().set('twin', 'zero').select(3).mset('twin', 'three', 'only-in-3', 1).select(0).exec();
+    await show(page, 'keys?key=twin');
+    await sees(page.locator('.view'), /^zero$/);
+    await page.locator('#ask').click();
+    await typeCommand(page, 'SELECT 3');
+    assert.equal(await page.locator('#db').inputValue(), '3');
+    await sees(page, 'Choose a key');
+    await sees(page, 'only-in-3');
+
+    for (const line of ['MULTI', 'SELECT 5', 'DISCARD']) await typeCommand(page, line);
+    await sees(page, 'Select the database before MULTI.');
+
+    await page.locator('#db').selectOption('0');
+    await sees(page.locator('#cmd form'), '127.0.0.1>');
+    await page.getByLabel('Command to run').press('Escape');
+  },
+
+  async 'Delete spares a value that has changed since it was shown'(page) {
+    const view = page.locator('.view');
+    const large = 'x'.repeat(400000);
+    await redis.hset('wide', ...Array.from({ length: 150 }, (_, at) => [at, 'a']).flat());
+    for (const [first, other] of [
+      ['HSET lock owner ann', 'HSET lock owner bob'],
+      ['RENAME wide lock', 'HPEXPIRE lock 9000000 FIELDS 1 149'],
+      ['JSON.SET lock $ {"owner":"ann"}', 'JSON.SET lock $.owner "bob"'],
+      [`JSON.SET lock $ {"owner":"ann","pad":"${large}"}`, 'JSON.SET lock $.owner "bob"'],
+      ['XADD lock 1 a 1', 'XADD lock 2 a 1'],
+      ['BF.ADD lock ann', 'BF.ADD lock bob'],
+      [`SET lock ${large}`, 'SETRANGE lock 0 bob'],
+      [`HSET lock pad ${large}`, 'HSET lock owner bob'],
+    ]) {
+      for (const isChanged of [false, true]) {
+        await run(first);
+        if (first.startsWith('RENAME')) await run('COPY lock wide');
+        await show(page, 'keys?key=lock');
+        await view.locator('.value .region:not([aria-busy])').waitFor();
+        await press(view, 'Delete');
+        if (isChanged) {
+          await run(other);
+          await press(page.locator('dialog'), 'Delete');
+          await sees(page, 'Nothing was saved.');
+          assert.equal(await redis.exists('lock'), 1, other);
+        }
+        await answer(page, {}, isChanged ? 'Delete anyway' : 'Delete');
+        assert.equal(await redis.exists('lock'), 0, other);
+      }
+    }
+  },
+
+  async 'Delete compares with the value that a click has frozen'(page) {
+    const view = page.locator('.view');
+    await run('SET lock ann');
+    await show(page, 'keys?key=lock');
+    await view.locator('pre').click();
+    await run('SET lock bob EX 7000');
+    await sees(view, '117 min');
+    await view.locator('#delete').dispatchEvent('click');
+    await press(page.locator('dialog'), 'Delete');
+    await sees(page, 'Nothing was saved.');
+    assert.equal(await redis.get('lock'), 'bob');
+  },
+
+  async 'a new user does not replace an old one'(page) {
+    await run('ACL SETUSER shop on >cart ~shop:* +get');
+    const before = await run('ACL LIST');
+    await show(page, 'access');
+    await press(page, 'New user');
+    await page.locator('dialog').getByLabel('User', { exact: true }).fill('shop');
+    await page.locator('dialog').getByLabel('Rules').fill('nopass');
+    await press(page, 'Save');
+    await sees(page, 'A user with this name exists.');
+    assert.deepEqual(await run('ACL LIST'), before);
+    await page.locator('dialog').getByLabel('User', { exact: true }).fill('other');
+    await answer(page, {});
+    assert.ok((await run('ACL USERS')).includes('other'));
+  },
+
+  async 'the TTL of a member is shown, and survives an edit'(page) {
+    const view = page.locator('.view');
+    const ttl = async member => (await run(`STTL online MEMBERS 1 ${member}`))[0];
+    await run('SADDEX online EX 36000 MEMBERS 1 ann');
+    await show(page, 'keys?key=online');
+    await sees(view, '10 h');
+    await check(page, 'member');
+    for (const name of ['ann', 'anna']) {
+      await press(view, 'Edit').then(() => answer(page, { Member: name }));
+      assert.ok((await ttl(name)) > 35000);
+    }
+    assert.deepEqual(await redis.smembers('online'), ['anna']);
+    await press(view, 'Edit').then(() => answer(page, { Expires: '500' }));
+    assert.ok(Math.abs((await ttl('anna')) - 450) <= 50);
+    await press(view, 'Edit').then(() => answer(page, { Expires: '' }));
+    assert.equal(await ttl('anna'), -1);
+  },
+
+  async 'a blessed key has a mark'(page) {
+    await run('SET counter 1');
+    await show(page, 'keys?key=counter');
+    await sees(page.locator('.facts'), 'in memory');
+    assert.equal(await page.getByText('blessed').count(), 0);
+    await run('BLESS SET counter NO-EVICT');
+    await sees(page.locator('.facts'), 'blessed: never evicted');
+  },
+
+  async 'a deletion by pattern warns if the server holds no files'(page) {
+    await redis.mset(...Array.from({ length: 150 }, (_, at) => [`old:${at}`, at]).flat());
+    await show(page, 'keys');
+    for (const hold of [3600, 0]) {
+      await run(`CONFIG SET recovery-hold ${hold}`);
+      await press(page, 'Delete by pattern').then(() => answer(page, { Pattern: 'old:*' }, 'Count the keys'));
+      await sees(page, 'Delete 150 keys?');
+      assert.equal(await page.getByText('Do not count on Recovery').count(), hold ? 0 : 1);
+      await press(page, 'Cancel');
+    }
+  },
+
+  async 'a text can be saved after a conflict, but only over what was shown'(page) {
+    const dialog = page.locator('dialog');
+    await run('SET note first');
+    await show(page, 'keys?key=note');
+    await press(page.locator('.view'), 'Edit');
+    await dialog.getByLabel('Value').fill('mine');
+    for (const [other, action, words] of [
+      ['SET note bob', 'Save', /^bob$/],
+      ['SET note carl', 'Save anyway', /^carl$/],
+    ]) {
+      await run(other);
+      await press(dialog, action);
+      await sees(dialog.locator('mark'), words);
+    }
+    await check(page, 'anyway');
+    await answer(page, {}, 'Save anyway');
+    assert.equal(await redis.get('note'), 'mine');
+
+    await press(page.locator('.view'), 'Edit');
+    await run('DEL note');
+    await press(dialog, 'Save');
+    await sees(dialog, 'deleted or replaced');
+    await answer(page, {}, 'Save anyway');
+    assert.equal(await redis.get('note'), 'mine');
+  },
+
+  async 'Chinese stays text beside a CRLF, and each line end survives an edit'(page) {
+    const view = page.locator('.view');
+    for (const value of ['你好\r\n世界\r\n', '你好\r\n世界\n\\', '你好\0世界\r']) {
+      await redis.set('letter', value);
+      await show(page, 'keys?key=letter');
+      await sees(view, /你好.*世界/s);
+      await press(view, 'Edit');
+      const typed = await page.locator('dialog textarea').inputValue();
+      await answer(page, { Value: typed.replace('世界', '杭州') });
+      assert.equal(await redis.get('letter'), value.replace('世界', '杭州'));
+    }
+  },
+
+  async 'Latency names each user of a slow command'(page) {
+    await run('CONFIG SET slowlog-log-slower-than 0');
+    for (const username of ['billing', 'reports']) {
+      await run(`ACL SETUSER ${username} on >sesame ~* +@all`);
+      const other = new Redis({ port: Number(port), username, password: 'sesame' });
+      await other.eval('for i = 1, 3e6 do end', 0);
+      other.disconnect();
+    }
+    await run('CONFIG SET slowlog-log-slower-than 10000');
+    await show(page, 'latency');
+    await sees(page.locator('.end', { hasText: 'billing' }), 'reports');
+    await check(page, 'callers');
+  },
+
+  // This one is last, because its failure ends all logins.
+  async 'Enter in the empty editor of a password keeps it'(page) {
+    await run('CONFIG SET masterauth sesame');
+    await show(page, 'settings');
+    await page.getByLabel('Name or description').fill('password of the default user');
+    await press(page, 'Edit');
+    await page.keyboard.press('Enter');
+    await page.locator('dialog input:invalid').waitFor();
+    await press(page, 'Cancel');
+    assert.deepEqual(await run('CONFIG GET requirepass'), ['requirepass', 'sesame']);
+
+    await page.getByLabel('Name or description').fill('password for authenticating');
+    await press(page, 'Remove').then(() => answer(page, {}, 'Remove'));
+    assert.deepEqual(await run('CONFIG GET masterauth'), ['masterauth', '']);
+  },
+};
+
 const VERDICTS = { cluster: /takes over in about/, sentinel: /its 3 sentinels can promote/, group: /leads the group/ };
 if (kind in VERDICTS) {
   for (const variant of [{}, { lang: 'zh', theme: 'dark', width: 390 }]) {
@@ -534,6 +729,13 @@ if (kind in VERDICTS) {
     await show(page, 'nodes');
     if (!variant.lang) await sees(page, VERDICTS[kind]);
     if (!variant.lang && kind === 'group') await sees(page, 'does not answer');
+  }
+} else if (kind === 'harm') {
+  for (const [name, visit] of Object.entries(HARMS)) {
+    const page = await allowChanges(await open());
+    page.setDefaultTimeout(20000);
+    await visit(page).catch(error => problems.push(`${name}: ${error.message}`));
+    await page.context().close();
   }
 } else if (kind === 'browse') {
   await fillServer();

@@ -31,6 +31,13 @@ fn an_incident_is_seen_and_undone() {
 }
 
 #[test]
+#[ignore = "needs Chromium: cargo xtask ci tools"]
+fn no_click_destroys_something_by_surprise() {
+    let server = Server::ochre(&["--appendonly", "yes"]);
+    visit("harm", server.client(), server.port());
+}
+
+#[test]
 #[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn every_screen_works_in_every_state() {
     let server = Server::ochre(&["--appendonly", "yes"]);
