@@ -40,7 +40,9 @@ redis-cli CONFIG REWRITE                                   # what is in force, i
   classes that they name.
 - `include /etc/ochre.d/*.conf` reads other files in the order of their names, at most 16 deep and 1000 in all.
 - Amounts of memory: `1k` is 1000 bytes, `1kb` is 1024; `m`, `mb`, `g`, `gb` likewise.
-- A line that is wrong ends the start with exit code 1 and names the line.
+- A line that is wrong ends the start with exit code 1 and names the line, without any password in it.
+- A UTF-8 byte order mark and CRLF change nothing, and a comment may be in GBK. A NUL, as in UTF-16, or a lone CR is an error.
+  The same holds for the ACL file, a sentinel's file and password files.
 - `user` lines declare users, as ACL SETUSER does; they may not stand beside an `aclfile`. `rename-command` gives a
   command another name, or none with `\"\"`.
 - A `loadmodule` line is accepted for the modules that are built in: `rejson.so`, `redisearch.so`, `redistimeseries.so`,
