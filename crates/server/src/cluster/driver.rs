@@ -289,7 +289,9 @@ impl Driver {
 
     fn add_inbound(&mut self, id: LinkId, socket: Socket) -> io::Result<()> {
         let socket = match socket {
-            Socket::Tcp(stream) if self.settings.tls.cluster => self.parts.tls.accept(stream)?,
+            Socket::Tcp(stream) if self.settings.tls.cluster => {
+                self.parts.tls.accept_node(stream)?
+            }
             socket => socket,
         };
         let mut link = Link::accepted(socket, self.now_ms());

@@ -16,7 +16,7 @@ use ochre_config::Settings;
 use ochre_config::snapshot::{TlsSettings, TlsUser};
 use ochre_net::socket::Socket;
 use ochre_net::tls::config::{ConfigError, Made};
-use ochre_net::tls::{Acceptor, Connector, Options, Stamp, TlsStream, subject};
+use ochre_net::tls::{Acceptor, Connector, Options, Stamp, TlsStream, Verify, subject};
 use ochre_os::sync::{Mutex, MutexGuard};
 
 use crate::process::{instance, log};
@@ -45,6 +45,8 @@ struct State {
 struct Both {
     /// The acceptor; `None` without a TLS port.
     acceptor: Option<Acceptor>,
+    /// The acceptor of the cluster bus; `None` without `tls-cluster`.
+    bus: Option<Acceptor>,
     /// The connector; `None` if no link uses TLS.
     connector: Option<Connector>,
 }
@@ -64,12 +66,14 @@ pub(crate) struct CannotConfigure;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wanted {
     acceptor: bool,
+    bus: bool,
     connector: bool,
 }
 
 fn wanted(settings: &TlsSettings) -> Wanted {
     Wanted {
         acceptor: settings.port != 0 || settings.primary_port != 0 || settings.console,
+        bus: settings.cluster && settings.port != 0,
         connector: settings.replication || settings.cluster,
     }
 }
@@ -96,6 +100,11 @@ fn build(
     if wanted.acceptor {
         both.acceptor = Some(noted(Acceptor::new(options)?, notices));
     }
+    if wanted.bus {
+        // The bus has no password, so only the certificate keeps strangers out, whatever `tls-auth-clients` says.
+        let options = Options { verify: Verify::Yes, ..options.clone() };
+        both.bus = Some(noted(Acceptor::new(&options)?, notices));
+    }
     if wanted.connector {
         both.connector = Some(noted(Connector::new(options)?, notices));
     }
@@ -110,6 +119,14 @@ fn noted<T>(made: Made<T>, notices: &mut Vec<String>) -> T {
         }
     }
     made.made
+}
+
+fn accept_with(
+    acceptor: Option<Acceptor>,
+    stream: Arc<ochre_os::net::Socket>,
+) -> io::Result<Socket> {
+    let acceptor = acceptor.ok_or_else(|| io::Error::other("TLS is not configured"))?;
+    Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))
 }
 
 /// Candidate user names from the configured field of a client certificate.
@@ -150,8 +167,13 @@ impl Tls {
     /// Wraps an accepted connection in TLS. Its event loop performs the handshake.
     pub(crate) fn accept(&self, stream: Arc<ochre_os::net::Socket>) -> io::Result<Socket> {
         let acceptor = self.state().made.acceptor.clone();
-        let acceptor = acceptor.ok_or_else(|| io::Error::other("TLS is not configured"))?;
-        Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))
+        accept_with(acceptor, stream)
+    }
+
+    /// Like [`Tls::accept`], for a connection of the cluster bus, which must present a certificate.
+    pub(crate) fn accept_node(&self, stream: Arc<ochre_os::net::Socket>) -> io::Result<Socket> {
+        let acceptor = self.state().made.bus.clone();
+        accept_with(acceptor, stream)
     }
 
     /// The end of the server certificate's validity, in Unix seconds; `None` without a TLS port.
@@ -254,14 +276,14 @@ mod tests {
         tls.put(nothing);
         assert!(tls.connector("localhost").is_err());
         settings.tls.port = 1;
-        assert_eq!(wanted(&settings.tls), Wanted { acceptor: true, connector: false });
+        assert_eq!(wanted(&settings.tls), Wanted { acceptor: true, bus: false, connector: false });
         assert_eq!(Tls::prepare(&settings).map(drop), Err(CannotConfigure));
         settings.tls.port = 0;
         settings.tls.replication = true;
-        assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, connector: true });
+        assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, bus: false, connector: true });
         assert_eq!(Tls::prepare(&settings).map(drop), Err(CannotConfigure));
         settings.tls.replication = false;
         settings.tls.cluster = true;
-        assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, connector: true });
+        assert_eq!(wanted(&settings.tls), Wanted { acceptor: false, bus: false, connector: true });
     }
 }

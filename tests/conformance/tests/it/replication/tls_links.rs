@@ -312,6 +312,39 @@ fn a_tls_link_to_a_plaintext_or_silent_primary_fails() {
     assert!(replica.plain.log().contains("Either tls-ca-cert-file or tls-ca-cert-dir must be"));
 }
 
+#[test]
+fn the_cluster_bus_needs_a_certificate_even_if_clients_need_none() {
+    let setup = Setup::new("bus");
+    let dir = ochre_testkit::TempDir::new("bus");
+    let nodes = ["a", "b"].map(|name| {
+        let [port, bus] = [(); 2].map(|()| free_port());
+        let file = dir.join(name);
+        let lines = format!(
+            "{}bind 127.0.0.1\ntls-port {port}\ncluster-port {bus}\ncluster-enabled yes\ntls-cluster yes\n\
+             tls-auth-clients no\n",
+            setup.directives()
+        );
+        fs::write(&file, lines).unwrap();
+        (Server::ochre(&[file.to_str().unwrap()]), port, bus)
+    });
+    let [(first, ..), (_, port, bus)] = &nodes;
+
+    first.client().ok(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"));
+    wait_until("the nodes know each other", || {
+        nodes.iter().all(|(node, ..)| {
+            let list = node.client().shown("CLUSTER NODES");
+            list.matches("master").count() == 2
+        })
+    });
+
+    let name = "localhost".try_into().unwrap();
+    let stranger = rustls::ClientConnection::new(setup.client_config(None), name).unwrap();
+    let socket = TcpStream::connect(("127.0.0.1", *bus)).unwrap();
+    socket.set_read_timeout(Some(ochre_testkit::raw::TIMEOUT)).unwrap();
+    let refusal = rustls::StreamOwned::new(stranger, socket).read(&mut [0]).unwrap_err();
+    assert!(refusal.to_string().contains("CertificateRequired"), "{refusal}");
+}
+
 /// MIGRATE uses TLS as `tls-cluster` says, from ours to ours and to a real server, and back.
 #[test]
 fn migrate_uses_tls_if_tls_cluster_is_on() {
