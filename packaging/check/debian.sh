@@ -40,6 +40,11 @@ inside dpkg --install /ochre.deb
 complaints=$(inside systemd-analyze verify --man=no ochre-server.service ochre-server@a.service ochre-sentinel.service 2>&1)
 expect "$complaints" ''
 inside systemd-analyze security --offline=yes --threshold=20 ochre-server@a.service | tail -1
+# An operator's drop-in must come after that of the package, and so override it.
+mkdir -p "$root/etc/systemd/system/ochre-server.service.d"
+printf '[Service]\nPrivateTmp=no\n' >"$root/etc/systemd/system/ochre-server.service.d/90-limits.conf"
+inside systemd-analyze security --offline=yes ochre-server.service | grep "has access to other software's temporary files" >/dev/null
+rm -r "$root/etc/systemd/system/ochre-server.service.d"
 
 echo 'port 7000' >>"$root/etc/ochre/ochre.conf"
 start
