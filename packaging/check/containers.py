@@ -77,9 +77,14 @@ def from_compose(mode, sync):
 def check_chart():
     """The packed chart has all its files."""
     for mode in ("group", "single", "sentinel", "cluster"):
-        words = [CHART, "--set", f"mode={mode},passwordSecret=a,nodeSecret=b,podMonitor=true,alertRules=true"]
+        words = [CHART, "--set", f"mode={mode},passwordSecret=a,nodeSecret=b,podMonitor=true,alertRules=true", "--set", "networkPolicy.enabled=true"]
         run("helm", "lint", "--strict", *words)
         assert "alert: OchreDown" in run("helm", "template", "db", *words)
+
+    cluster = ["helm", "template", "db", CHART, "--set", "mode=cluster,passwordSecret=a,nodeSecret=b"]
+    assert "any pod could join" in subprocess.run(cluster, capture_output=True, text=True).stderr
+    for choice in ("tls.secret=c", "networkPolicy.enabled=false"):
+        run(*cluster, "--set", choice)
 
 
 def check_deployment(mode, sync):

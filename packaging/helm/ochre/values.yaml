@@ -17,7 +17,7 @@ passwordSecret: ""
 nodeSecret: ""
 
 # Further ACL users, each with its rules and a Secret like passwordSecret:
-#   shop: {rules: "~shop:* +@read +@write +@connection", passwordSecret: shop-password}
+#   shop: {rules: "~shop:* +@read +@write +@connection -@dangerous", passwordSecret: shop-password}
 users: {}
 
 tls:
@@ -99,7 +99,8 @@ service:
   annotations: {}
 
 networkPolicy:
-  enabled: false
+  # A cluster without TLS needs true or false here, because any pod that reaches its bus can join it.
+  enabled: null
   # The peers that may connect as clients. Default: all pods of the namespace.
   clients:
     - podSelector: {}

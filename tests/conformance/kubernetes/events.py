@@ -12,7 +12,7 @@ from typing import Callable
 
 from cluster import CONTROL, api, eventually
 from machine import Failed, run
-from release import ArgoRelease, Client, Refused, Release, merged
+from release import CHART, ArgoRelease, Client, Refused, Release, merged
 
 BUCKET = {"AWS_ENDPOINT": f"http://{CONTROL}:9000", "AWS_ALLOW_HTTP": "true", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}
 WITH_BUCKET = {"env": [{"name": name, "value": value} for name, value in BUCKET.items()]}
@@ -31,7 +31,7 @@ RELEASES = {
     "single": (Release, {"mode": "single"} | with_backups("single")),
     "sentinel": (Release, {"mode": "sentinel"} | with_backups("sentinel")),
     "sentinel-sync": (Release, {"mode": "sentinel", "minSyncReplicas": 1} | TLS),
-    "cluster": (Release, {"mode": "cluster"}),
+    "cluster": (Release, {"mode": "cluster", "networkPolicy": {"enabled": False}}),
     "cluster-sync": (ArgoRelease, {"mode": "cluster", "minSyncReplicas": 1, "cluster": {"replicasEach": 2}, "separateHosts": False} | TLS),
 }
 
@@ -103,6 +103,34 @@ def refused_changes(release):
             continue
         raise AssertionError(f"{change} was accepted")
     assert release.containers() == before
+
+
+@event(lambda release: release.name == "cluster")
+def refused_installations(release: Release) -> None:
+    """A release does not start empty beside volumes of its name, nor does a cluster with an open bus."""
+
+    def refusal(name: str, values: str) -> str:
+        words = ["helm", "install", name, CHART, "-n", release.name, "--dry-run=server", "--set", f"passwordSecret=a,nodeSecret=b,{values}"]
+        try:
+            run(*words)
+        except Failed as error:
+            return str(error)
+        return ""
+
+    cluster = "mode=cluster,networkPolicy.enabled=true"
+    assert "any pod could join" in refusal("new", "mode=cluster")
+    assert refusal("new", cluster) == ""
+
+    for name, suffix, labels, values, text in [
+        ("earlier", "0", {}, cluster, "earlier chart"),
+        ("group", "0", {"ochre/mode": "group"}, cluster, "would start empty"),
+        ("shards", "0-0", {"ochre/mode": "cluster"}, "mode=group", "would start empty"),
+    ]:
+        metadata = {"name": f"data-{name}-{suffix}", "labels": labels | {"app.kubernetes.io/instance": name}}
+        spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": "", "resources": {"requests": {"storage": "1Mi"}}}
+        api(f"{release.core}/persistentvolumeclaims", "POST", {"metadata": metadata, "spec": spec})
+        assert text in refusal(name, values), name
+    assert refusal("shards", cluster) == ""
 
 
 def accepts(release, pod, *login):

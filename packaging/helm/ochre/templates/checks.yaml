@@ -3,6 +3,19 @@
 {{- $sync := include "ochre.syncReplicas" . | int }}
 {{- $copies := include "ochre.copies" . | int }}
 
+{{- /* Volumes outlive their release, and a claim has the labels of its StatefulSet's selector. The names of a cluster's claims also have the shard. */}}
+{{- range list (print "data-" $name "-0") (print "data-" $name "-0-0") }}
+  {{- $labels := dig "metadata" "labels" dict (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace .) }}
+  {{- if eq (get $labels "app.kubernetes.io/instance") $name }}
+    {{- $mode := get $labels "ochre/mode" }}
+    {{- if not $mode }}
+      {{- fail (printf "The volume %s is from an earlier chart, which this one cannot upgrade. Install a release with another name, and move the data: see \"From the earlier chart\" in docs/kubernetes.md." .) }}
+    {{- else if ne (eq $mode "cluster") (eq $v.mode "cluster") }}
+      {{- fail (printf "The volume %s is from the mode %s, so the mode %s would start empty beside it. Keep the mode, choose another name for the release, or delete the old volumes." . $mode $v.mode) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- /* Values that cannot work. */}}
 {{- $_ := required "Set passwordSecret to a Secret with the key password." $v.passwordSecret }}
 {{- if eq $v.mode "single" }}
@@ -13,6 +26,9 @@
 {{- end }}
 {{- if lt $copies (add1 (mul 2 $sync)) }}
   {{- fail (printf "Too few pods for a quorum: minSyncReplicas %d needs %d copies of the data, not %d." $sync (add1 (mul 2 $sync)) $copies) }}
+{{- end }}
+{{- if and (eq $v.mode "cluster") (not $v.tls.secret) (not (kindIs "bool" $v.networkPolicy.enabled)) }}
+  {{- fail "The bus of a cluster has no password, so any pod could join it. Set tls.secret, or networkPolicy.enabled: true. If your network is protected otherwise, set networkPolicy.enabled: false." }}
 {{- end }}
 {{- if and $v.group.cache (ne $v.mode "group") }}{{ fail "group.cache needs the mode group." }}{{ end }}
 {{- if and (hasSuffix "%" (toString $v.maxmemory)) (not (dig "limits" "memory" "" ($v.resources | default dict))) }}
