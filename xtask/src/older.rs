@@ -1,4 +1,4 @@
-//! The programs of older commits, from which the step `upgrade` starts.
+//! The programs of the last release, from which the step `upgrade` starts.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,15 +8,13 @@ use anyhow::Result;
 
 use crate::{cargo, root, succeed};
 
-/// Commits that can run beside this one, each with its `min-sync-replicas`: the oldest for each mode, and
-/// the last one before groups, compressed hashes and the types of Redis 8.12.
-pub(crate) const COMMITS: [(&str, &str); 3] =
-    [("bcdb261f", "0"), ("34e17075", "1"), ("1df0a680", "1")];
+/// The commit of the last release.
+const RELEASE: &str = "40ac5893";
 
-/// Builds the server and the client of a commit, unless they exist. Returns their directory.
-pub(crate) fn programs(commit: &str) -> Result<PathBuf> {
+/// Builds the server and the client of that release, unless they exist. Returns their directory.
+pub(crate) fn programs() -> Result<PathBuf> {
     let work = cargo::target_dir().join("older");
-    let programs = work.join(commit);
+    let programs = work.join(RELEASE);
     if programs.join("ochre-server").exists() {
         return Ok(programs);
     }
@@ -24,8 +22,10 @@ pub(crate) fn programs(commit: &str) -> Result<PathBuf> {
     let sources = programs.join("sources");
     let archive = programs.join("sources.tar");
     fs::create_dir_all(&sources)?;
-    succeed(Command::new("git").args(["archive", commit, "-o"]).arg(&archive).current_dir(root()))?;
-    // The commits share a build directory. With new times, cargo sees that the files have changed.
+    succeed(
+        Command::new("git").args(["archive", RELEASE, "-o"]).arg(&archive).current_dir(root()),
+    )?;
+    // Releases share a build directory. With new times, cargo sees that the files have changed.
     succeed(Command::new("tar").args(["--touch", "-xf"]).arg(&archive).current_dir(&sources))?;
 
     let mut build = cargo::command("build -p ochre-server -p ochre-cli --locked --quiet");

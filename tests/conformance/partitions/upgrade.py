@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Upgrades Sentinel and a cluster from the programs of an older commit, node by node, and rolls back.
+"""Upgrades Sentinel and a cluster from the programs of the last release, node by node, and rolls back.
 
 Usage, as root: upgrade.py OLDER_PROGRAMS NEWER_PROGRAMS MIN_SYNC_REPLICAS. Each node is a process in a network
-namespace, with a host name and a new address at each start. The Helm chart is not used, because older programs
-lack its directives.
+namespace, with a host name and a new address at each start.
 
 One client for each shard writes throughout. A step fails if an acknowledged write is lost, or if the deployment
 does not become whole by itself.
@@ -204,7 +203,7 @@ class Deployment:
             pod.start().await_ready()
 
     def upgrade(self):
-        """The sentinels go first. Those of bcdb261f list a replica twice if it returns at a new address."""
+        """In the order of docs/upgrades.md."""
         self.roll_to("/programs", self.sentinels)
         self.roll_to("/programs", self.servers)
 

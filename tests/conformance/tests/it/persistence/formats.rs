@@ -1,6 +1,7 @@
 //! The promises of `docs/upgrades.md`: older files load, and newer ones are refused and left alone.
 //!
-//! `tests/conformance/fixtures` has the files of each version. Never write them again.
+//! `tests/conformance/fixtures` has the files of each version: those of a member at its top, and further
+//! ones in `forms`. Each directory has the commands that made its data. Never write them again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 use ochre_base::hash::key_of;
 use ochre_testkit::generator::dataset::Dataset;
-use ochre_testkit::generator::{Command, Connection};
-use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Program, Server, TempDir, Value, sample};
+use ochre_testkit::raw::{wait_for, wait_until};
+use ochre_testkit::{Program, Server, TempDir, free_port, sample};
 
 use super::loading::try_start;
 use crate::replication::replay::copy;
@@ -19,85 +19,178 @@ use crate::support::reply_text;
 /// The snapshot of a server that was killed before it could rename the file.
 const LEFTOVER: &str = "temp-ochre-0123456789abcdef-0.rdb";
 
-/// A copy of the files of version 0.1.
-fn fixture() -> TempDir {
+/// The first version, and those that also have `forms`.
+const VERSIONS: [&str; 3] = ["0.1", "1df0a680", "40ac5893"];
+
+/// A copy of a directory of the fixtures.
+fn fixture_at(path: &str) -> TempDir {
     let dir = TempDir::new("formats");
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.1"), dir.path());
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(path), dir.path());
     dir
 }
 
-/// Runs the commands from which the fixture was made.
-fn fill(server: &Server) {
+/// A copy of the files of the first version.
+fn fixture() -> TempDir {
+    fixture_at(VERSIONS[0])
+}
+
+/// Runs the commands from which a fixture was made.
+fn fill(server: &Server, fixture: &TempDir) {
     let mut client = server.client();
-    for line in include_str!("../../../fixtures/0.1/commands.txt").lines() {
+    for line in fs::read_to_string(fixture.join("commands.txt")).unwrap().lines() {
         assert_eq!(client.line(line).error(), None, "{line}");
     }
 }
 
-/// A connection without what older builds lack: some fields of FT.INFO, blessings, and the TTLs of set members.
-struct Common(Client);
-
-impl Connection for Common {
-    fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
-        let mut replies = self.0.pipeline(commands);
-        replies.iter_mut().for_each(remove_newer_fields);
-        for (command, reply) in commands.iter().zip(&mut replies) {
-            if command[0] == b"BLESS" || command[0] == b"SPEXPIRETIME" {
-                *reply = Value::Array(Vec::new());
-            }
-        }
-        replies
-    }
-}
-
-fn remove_newer_fields(reply: &mut Value) {
-    let Value::Array(items) = reply else { return };
-    if let Some(at) = items.iter().position(|it| it.bytes() == Some(b"indexes_all")) {
-        items.drain(at..at + 2);
-    }
-    items.iter_mut().for_each(remove_newer_fields);
-}
-
 fn assert_same(original: &Server, copy: &Server) {
-    let [original, copy] = [original, copy].map(|it| Dataset::read(&mut Common(it.client())));
+    let [original, copy] = [original, copy].map(|it| Dataset::read(&mut it.client()));
     assert_eq!(original.differences(&copy).join("\n"), "");
 }
 
-#[test]
-fn the_data_of_version_0_1_loads() {
+/// Checks that `server` has all the data of the fixture's commands.
+fn assert_whole(server: &Server, fixture: &TempDir) {
     let dir = TempDir::new("formats");
     let original = dir.server(&[]);
-    fill(&original);
+    fill(&original, fixture);
+    assert_same(&original, server);
+}
 
-    for is_aof in ["no", "yes"] {
-        assert_same(&original, &fixture().server(&["--appendonly", is_aof]));
+/// A copy of each form whose name begins with `prefix`, of all versions.
+fn forms(prefix: &str) -> Vec<(String, TempDir)> {
+    let mut found = Vec::new();
+    for version in &VERSIONS[1..] {
+        let forms = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/{version}/forms"));
+        for entry in fs::read_dir(forms).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if name.starts_with(prefix) {
+                let path = format!("{version}/forms/{name}");
+                let dir = fixture_at(&path);
+                found.push((path, dir));
+            }
+        }
+    }
+    assert!(!found.is_empty(), "no form begins with {prefix}");
+    found
+}
+
+#[test]
+fn the_data_of_each_versions_member_loads() {
+    for (version, is_aof) in VERSIONS.iter().flat_map(|it| [(it, "no"), (it, "yes")]) {
+        println!("{version}, appendonly {is_aof}");
+        let dir = fixture_at(version);
+        assert_whole(&dir.server(&["--appendonly", is_aof]), &dir);
     }
 }
 
 #[test]
-fn a_member_of_version_0_1_keeps_its_settings_users_and_id() {
-    let dir = fixture();
-    let server = dir.start(&[dir.join("ochre.conf").to_str().unwrap()]);
-    let client = &mut server.client();
-
-    wait_until("the data is loaded", || server.log().contains("Ready to accept"));
-    assert_eq!(client.info("replication", "sync_id"), "66799bde70774b9d");
-    assert_eq!(client.info("replication", "sync_group"), "66799bde70774b9d");
-    assert_eq!(client.info("memory", "maxmemory"), "1073741824");
-    assert_eq!(client.shown("AUTH reader secret"), "OK");
+fn each_form_of_a_snapshot_loads() {
+    for (path, dir) in forms("snapshot-") {
+        println!("{path}");
+        assert_whole(&dir.server(&[]), &dir);
+    }
 }
 
 #[test]
-fn a_sentinel_and_a_cluster_node_of_version_0_1_keep_their_peers() {
-    let dir = fixture();
-    let sentinel = Server::ochre(&[dir.join("sentinel.conf").to_str().unwrap(), "--sentinel"]);
-    assert!(sentinel.client().info("sentinel", "master0").contains("127.0.0.1:7701,slaves=2"));
+fn each_form_of_an_aof_loads() {
+    for (path, dir) in forms("aof-") {
+        println!("{path}");
+        assert_whole(&dir.server(&["--appendonly", "yes"]), &dir);
+    }
+}
 
-    fs::remove_file(dir.join("dump.rdb")).unwrap();
-    let node = dir.server(&["--cluster-enabled", "yes"]);
-    let nodes = reply_text(&mut node.client(), &["CLUSTER", "NODES"]);
-    for (id, slots) in [("45f7a199", " 0-99"), ("8f42c783", " 100-16383")] {
-        assert!(nodes.lines().any(|it| it.starts_with(id) && it.ends_with(slots)), "{nodes}");
+#[test]
+fn the_held_files_of_each_version_undo_their_flush() {
+    for (path, dir) in forms("undo-") {
+        println!("{path}");
+        let is_aof = if path.ends_with("aof") { "yes" } else { "no" };
+        // The deletions are as old as the fixtures.
+        let server = dir.server(&["--appendonly", is_aof, "--recovery-hold", "2147483647"]);
+        let mut client = server.client();
+        assert_eq!(client.integer("DBSIZE"), 0);
+
+        let ([_, kept, refused], error) = super::undo::job(&mut client, "START");
+        assert_eq!((kept, refused, &*error), (0, 0, ""));
+        assert_whole(&server, &dir);
+    }
+}
+
+#[test]
+fn the_backups_of_each_version_restore_unless_a_marker_says_that_they_have() {
+    let restored = |dir: &TempDir, backups: &TempDir, id| {
+        let url = format!("file://{}", backups.join("backups").display());
+        dir.server(&["--restore-url", &url, "--restore-id", id])
+    };
+    for (path, backups) in forms("backup") {
+        println!("{path}");
+        let dir = TempDir::new("formats");
+        assert_whole(&restored(&dir, &backups, "new"), &backups);
+    }
+
+    let (dir, backups) = (TempDir::new("formats"), fixture_at("40ac5893/forms/backup"));
+    assert_eq!(restored(&dir, &backups, "used").client().integer("DBSIZE"), 0);
+}
+
+#[test]
+fn a_group_with_peers_elects_again_from_its_files() {
+    let dirs = [0, 1, 2].map(|at| fixture_at(&format!("40ac5893/forms/group-peers-{at}")));
+    let id = fs::read_to_string(dirs[0].join("group.id")).unwrap();
+    let ports = [(); 3].map(|()| free_port().to_string());
+    let peers = ports.each_ref().map(|port| format!("127.0.0.1:{port}")).join(" ");
+    let nodes =
+        [0, 1, 2].map(|at| dirs[at].start(&["--port", &ports[at], "--group-peers", &peers]));
+
+    let leads = |node: &&Server| node.client().info("replication", "sync_state") == "leader";
+    let leader = wait_for("a node leads", || nodes.iter().find(leads));
+    assert_eq!(id.split(' ').next(), Some(&*leader.client().info("replication", "sync_group")));
+    assert_whole(leader, &dirs[0]);
+}
+
+#[test]
+fn the_roles_of_an_acl_file_keep_their_rights() {
+    let dir = fixture_at("40ac5893");
+    let server = dir.server(&["--aclfile", "roles.acl"]);
+    let mut client = server.client();
+
+    client.ok("AUTH ann secret");
+    assert_eq!(client.shown("HGET doc:1 n"), "\"1\"");
+    assert!(client.shown("GET number").contains("NOPERM"));
+}
+
+#[test]
+fn a_member_of_each_version_keeps_its_settings_users_and_id() {
+    for version in VERSIONS {
+        let dir = fixture_at(version);
+        let identity = fs::read_to_string(dir.join("sync.id")).unwrap();
+        let id = identity.split([' ', ',']).nth(1).unwrap();
+        let server = dir.start(&[dir.join("ochre.conf").to_str().unwrap()]);
+        let client = &mut server.client();
+
+        wait_until("the data is loaded", || server.log().contains("Ready to accept"));
+        assert_eq!(client.info("replication", "sync_id"), id);
+        assert_eq!(client.info("replication", "sync_group"), id);
+        assert_eq!(client.info("memory", "maxmemory"), "1073741824");
+        assert_eq!(client.shown("AUTH reader secret"), "OK");
+    }
+}
+
+#[test]
+fn a_sentinel_and_a_cluster_node_of_each_version_keep_their_peers() {
+    for version in VERSIONS {
+        let dir = fixture_at(version);
+        let saved = fs::read_to_string(dir.join("nodes.conf")).unwrap();
+        let sentinel = Server::ochre(&[dir.join("sentinel.conf").to_str().unwrap(), "--sentinel"]);
+        assert!(sentinel.client().info("sentinel", "master0").contains("127.0.0.1:7701,slaves=2"));
+
+        // The data belongs to the member, not to this node.
+        fs::remove_file(dir.join("dump.rdb")).unwrap();
+        fs::remove_file(dir.join("sync.id")).unwrap();
+        fs::remove_dir_all(dir.join("appendonlydir")).unwrap();
+        let node = dir.server(&["--cluster-enabled", "yes"]);
+        let nodes = reply_text(&mut node.client(), &["CLUSTER", "NODES"]);
+        for slots in [" 0-99", " 100-16383"] {
+            let id = &saved.lines().find(|it| it.ends_with(slots)).unwrap()[..40];
+            assert!(nodes.lines().any(|it| it.starts_with(id) && it.ends_with(slots)), "{nodes}");
+        }
     }
 }
 
@@ -188,7 +281,7 @@ fn a_complete_leftover_stays_beside_an_outdated_aof() {
     assert!(dir.join(LEFTOVER).exists());
 }
 
-/// `OCHRE_OTHER_SERVER` is a build for another processor, or of an older commit.
+/// `OCHRE_OTHER_SERVER` is a build for another processor, or of the last release.
 #[test]
 #[ignore = "needs another build: cargo xtask ci upgrade"]
 fn data_moves_to_another_build_and_back() {
@@ -199,7 +292,7 @@ fn data_moves_to_another_build_and_back() {
         let [source, target] = [(); 2].map(|()| TempDir::new("formats"));
         let primary = source.run(from, &["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
         let client = &mut primary.client();
-        fill(&primary);
+        fill(&primary, &fixture_at("40ac5893/forms/snapshot-REDIS0017"));
 
         let replica = target.run(to, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
         wait_until("the snapshot", || {
