@@ -1,9 +1,9 @@
 //! Grandfather-father-son retention of backups.
 //!
 //! There are three classes: hours, days, and weeks that begin on Monday (UTC). Each class keeps the
-//! newest backup in each of its N most recent non-empty periods. A backup stays while any class
-//! keeps it, and the newest always stays. Empty periods do not count, so time alone never deletes a
-//! backup.
+//! newest backup in each of its N most recent non-empty periods. Empty periods do not count, so time alone
+//! never deletes a backup. The last few backups stay too, because otherwise the first one after a mistake
+//! would replace the last one before it. The newest always stays.
 //!
 //! Cost: O(n log n) in the number of backups.
 
@@ -14,6 +14,8 @@ use crate::schedule::Schedule;
 /// The number of backups to keep per class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
+    /// Number of the newest backups to keep.
+    pub last: u64,
     /// Number of hourly backups to keep.
     pub hourly: u64,
     /// Number of daily backups to keep.
@@ -25,8 +27,10 @@ pub struct Keep {
 /// Indices of the backups to delete, given their Unix times in any order.
 pub fn surplus(times_s: &[i64], keep: Keep) -> Vec<usize> {
     let mut wanted = vec![false; times_s.len()];
-    if let Some(newest) = (0..times_s.len()).max_by_key(|&at| (times_s[at], at)) {
-        wanted[newest] = true;
+    let mut by_time = Vec::from_iter(0..times_s.len());
+    by_time.sort_by_key(|&at| (times_s[at], at));
+    for &at in by_time.iter().rev().take(usize::try_from(keep.last.max(1)).unwrap_or(usize::MAX)) {
+        wanted[at] = true;
     }
     for (slots, count) in [
         (Schedule::HOURLY, keep.hourly),
@@ -66,7 +70,7 @@ mod tests {
 
     #[test]
     fn each_class_keeps_its_newest_backups() {
-        let keep = Keep { hourly: 2, daily: 2, weekly: 1 };
+        let keep = Keep { last: 0, hourly: 2, daily: 2, weekly: 1 };
         let times = [
             MONDAY - 3 * DAY,
             MONDAY - HOUR,
@@ -78,7 +82,7 @@ mod tests {
         ];
         // Keep the last two hourly backups, and the last backups of today and yesterday.
         assert_eq!(kept(&times, keep), [MONDAY - 60, MONDAY + 10, MONDAY + 2 * HOUR + 1]);
-        let none = Keep { hourly: 0, daily: 0, weekly: 0 };
+        let none = Keep { last: 0, hourly: 0, daily: 0, weekly: 0 };
         assert_eq!(kept(&times, none), [MONDAY + 2 * HOUR + 1]);
         assert_eq!(kept(&[], keep), [0i64; 0]);
         // Of two backups from the same second, exactly one counts as the newest.
@@ -88,7 +92,7 @@ mod tests {
     /// A naive reference implementation that tests whether one backup is retained.
     fn is_wanted(times: &[i64], at: usize, keep: Keep) -> bool {
         let is_newer = |other: usize| (times[other], other) > (times[at], at);
-        if !(0..times.len()).any(is_newer) {
+        if ((0..times.len()).filter(|other| is_newer(*other)).count() as u64) < keep.last.max(1) {
             return true;
         }
         let week = |time: i64| (time.div_euclid(DAY) + 3).div_euclid(7);
@@ -112,7 +116,7 @@ mod tests {
         #[test]
         fn retention_agrees_with_a_simple_model(
             steps in prop::collection::vec((0i64..3 * DAY, 0u8..4), 0..60),
-            (hourly, daily, weekly) in (0u64..30, 0u64..10, 0u64..6),
+            (last, hourly, daily, weekly) in (0u64..10, 0u64..30, 0u64..10, 0u64..6),
         ) {
             // Most backups are close together, and some are far apart.
             let mut time = MONDAY;
@@ -123,7 +127,7 @@ mod tests {
                     time
                 })
                 .collect();
-            let keep = Keep { hourly, daily, weekly };
+            let keep = Keep { last, hourly, daily, weekly };
             let gone = surplus(&times, keep);
             let model: Vec<usize> =
                 (0..times.len()).filter(|&at| !is_wanted(&times, at, keep)).collect();
@@ -138,9 +142,9 @@ mod tests {
         #[test]
         fn pruning_after_each_backup_equals_pruning_once(
             steps in prop::collection::vec(1i64..DAY, 1..80),
-            (hourly, daily, weekly) in (0u64..10, 0u64..10, 0u64..6),
+            (last, hourly, daily, weekly) in (0u64..10, 0u64..10, 0u64..10, 0u64..6),
         ) {
-            let keep = Keep { hourly, daily, weekly };
+            let keep = Keep { last, hourly, daily, weekly };
             let mut time = MONDAY;
             let mut all = Vec::new();
             let mut left = Vec::new();

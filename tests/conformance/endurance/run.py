@@ -6,6 +6,9 @@ maxmemory, compressed strings and hashes, an index and backups. Their metrics ar
 redis-py on the primary-port of any node, and their rate rises and falls. In each cycle one server is killed,
 but never the first: its resources are plotted. If it is the leader, it hands that role over first.
 
+A virtual machine changes its speed over hours. So each sample has a control: the CPU time that a new server needs
+for fixed work. The CPU time of the group is scaled by it, so that figure grows only if old servers become slower.
+
 Needs Debian's python3-redis and python3-matplotlib.
 """
 
@@ -23,7 +26,9 @@ import tempfile
 import threading
 import time
 import urllib.request
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import redis
@@ -37,6 +42,8 @@ SAMPLES_PER_CYCLE = 6
 # Each figure may exceed its earlier value by this factor, and by the amount beside its name.
 TOLERANCE = 1.1
 FIGURES = {"resident MB": 4, "threads": 4, "descriptors": 8, "disk MB": 10, "CPU µs per request": 30}
+# The pages that the control writes and reads.
+CONTROL_PAGES = 1000
 # The errors of a failover. After them, the outcome of a write is unknown.
 OUTAGES = (redis.ConnectionError, redis.TimeoutError)
 OUTAGE_REPLIES = ("NOSYNCREPLICAS", "MASTERDOWN")
@@ -62,6 +69,7 @@ maxmemory-policy volatile-adaptive
 value-compression yes
 backup-url file://{directory}/backups
 backup-schedule 100
+backup-keep-last 1
 backup-keep-hourly 1
 backup-keep-daily 0
 backup-keep-weekly 0
@@ -222,6 +230,22 @@ class Shop:
         return sum(not bits[order // 8] & 0x80 >> order % 8 for order in self.orders)
 
 
+def control_seconds(work: Path, program: Path, port: int, page: Callable[[int], bytes]) -> float:
+    """The CPU time that a new server needs to store, return and dump the same pages."""
+    words = [program, "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
+    with subprocess.Popen(words, cwd=work, stdout=subprocess.DEVNULL) as process, redis.Redis("127.0.0.1", port) as client:
+        try:
+            wait_until("the control answers", client.ping)
+            before = client.info("cpu")
+            for number in range(CONTROL_PAGES):
+                client.set(number, page(number))
+                assert client.get(number) == page(number) and client.dump(number)
+            after = client.info("cpu")
+            return sum(after[field] - before[field] for field in ("used_cpu_sys", "used_cpu_user"))
+        finally:
+            process.kill()
+
+
 class Production:
     def __init__(self, work, program):
         make_certificates(work)
@@ -237,6 +261,8 @@ class Production:
 
         # One row of FIGURES for each sample.
         self.samples = []
+        self.control = partial(control_seconds, work, program, next(Node.ports), self.shops[0].page)
+        self.controls = []
 
     def leader(self):
         return next((it for it in self.nodes if it.admin.info("replication").get("sync_state") == "leader"), None)
@@ -276,7 +302,9 @@ class Production:
 
         for node in self.nodes:
             node.scrape()
-        self.samples.append([*self.survivor.resources(), 1e6 * cpu / requests])
+        self.controls.append(self.control())
+        speed = self.controls[0] / self.controls[-1]
+        self.samples.append([*self.survivor.resources(), 1e6 * speed * cpu / requests])
 
     def run(self, cycles, cycle):
         is_over = threading.Event()
@@ -350,6 +378,9 @@ def main():
 
     shops = production.shops
     print(f"{cycles} kills, {sum(it.requests for it in shops)} requests, {sum(it.outages for it in shops)} failed attempts")
+    controls = production.controls
+    third = max(len(controls) // 3, 1)
+    print(f"The control took {statistics.median(controls[:third]):.3f} s at first, and {statistics.median(controls[-third:]):.3f} s at last.")
     if failures:
         sys.exit("\n".join(failures))
     shutil.rmtree(work)

@@ -17,6 +17,8 @@ settings! {
             // The schedule was validated when it was set.
             Schedule::parse(&get!(config, "backup-schedule", Vec<u8>)).unwrap_or(Schedule::Daily)
         },
+        /// Number of the newest backups to keep.
+        pub keep_last: u64 = "backup-keep-last",
         /// Number of hourly backups to keep.
         pub keep_hourly: u64 = "backup-keep-hourly",
         /// Number of daily backups to keep.

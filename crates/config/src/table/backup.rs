@@ -19,6 +19,12 @@ pub(super) const ROWS: &[Directive] = &[
         "Backup interval: the start of each hour, day or week (UTC), or a number of seconds.",
     ),
     row(
+        "backup-keep-last",
+        count(0, INT_MAX, "backups"),
+        "8",
+        "Number of the newest backups to retain, whatever their times.",
+    ),
+    row(
         "backup-keep-hourly",
         count(0, INT_MAX, "backups"),
         "24",

@@ -139,12 +139,15 @@ impl BackupTask {
         self.engine.saves.change(|state| change(&mut state.backup));
     }
 
-    /// Whether the data deserves a backup, which will displace older ones. That of a new replica, or of
-    /// a primary that does not lead its group yet, may be empty or old.
+    /// Whether the data deserves a backup, which will displace older ones. That of a replica without a
+    /// link, or of a primary that does not lead its group yet, may be empty or old.
     fn has_current_data(&self) -> bool {
         let engine = self.engine;
         let is_current = if engine.primary_link.is_on() {
-            matches!(engine.primary_link.view().freshness, Freshness::At(_))
+            let link = &engine.primary_link;
+            link.is_linked()
+                && link.divergence().is_none()
+                && matches!(link.view().freshness, Freshness::At(_))
         } else {
             !engine.group.is_on() || engine.group.leader_term().is_some()
         };
@@ -263,6 +266,7 @@ impl BackupTask {
         });
 
         let keep = Keep {
+            last: settings.keep_last,
             hourly: settings.keep_hourly,
             daily: settings.keep_daily,
             weekly: settings.keep_weekly,

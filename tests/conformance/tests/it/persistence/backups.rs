@@ -106,7 +106,7 @@ fn a_backup_in_a_directory_can_be_restored() {
     server = work.server(&["--enable-protected-configs", "yes"]);
     let mut client = server.client();
     fill(&mut client);
-    for (name, value) in [("hourly", "3"), ("daily", "2"), ("weekly", "3")] {
+    for (name, value) in [("last", "1"), ("hourly", "3"), ("daily", "2"), ("weekly", "3")] {
         assert_eq!(client.shown(&format!("CONFIG SET backup-keep-{name} {value}")), "OK");
     }
     // This week has no backup yet, so one is due.
@@ -174,6 +174,43 @@ fn a_backup_in_a_directory_can_be_restored() {
     assert_eq!(server.client().digest(), own);
     assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
     assert!(server.log().contains("The AOF ends at replication ID"), "{}", server.log());
+}
+
+#[test]
+fn a_replica_takes_no_backup_while_it_is_cut_off() {
+    simulate!();
+    let backups = TempDir::new("backup-cut-off");
+    let url = format!("file://{}", backups.path().display());
+    let mut primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    primary.client().ok("SET k v");
+    let replica = Server::ochre(&["--backup-url", &url, "--backup-schedule", "1"]);
+    let mut client = replica.client();
+    client.follow(primary.port());
+    client.await_link();
+    await_backup(&mut client);
+
+    primary.kill();
+    wait_until("the link is down", || !client.is_linked());
+    wait_until("no backup runs", || backup_field(&mut client, "in_progress") == "0");
+    let before = names(backups.path());
+    ochre_testkit::time::sleep(std::time::Duration::from_secs(5));
+    assert_eq!(names(backups.path()), before);
+}
+
+#[test]
+fn the_last_backup_before_a_mistake_outlives_the_next_ones() {
+    simulate!();
+    let backups = TempDir::new("backup-mistake");
+    let url = format!("file://{}", backups.path().display());
+    let server = Server::ochre(&["--backup-url", &url, "--backup-schedule", "2"]);
+    let mut client = server.client();
+    client.ok("SET k v");
+    let good = await_backup(&mut client);
+    client.ok("FLUSHALL");
+    for _ in 0..3 {
+        await_backup(&mut client);
+    }
+    assert_eq!(Server::ochre(&["--restore-url", &good]).client().shown("GET k"), "\"v\"");
 }
 
 #[test]
