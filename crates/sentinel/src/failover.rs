@@ -96,12 +96,22 @@ fn rank(core: &Core, primary: &Primary) -> Millis {
     peers.filter(|(run_id, peer)| before(run_id) && !peer.node.is_down()).count() as Millis
 }
 
+/// Whether the primary is there to be asked for a handover.
+pub(crate) fn answers(core: &Core, primary: &Primary) -> bool {
+    let link = core.links.get(&primary.node.link).filter(|link| link.is_open());
+    let is_prompt = link.is_some_and(|link| {
+        link.unanswered_since.is_none_or(|since| core.now - since <= core.timing.ping_period)
+    });
+    is_prompt && !primary.node.is_down() && primary.node.role == Role::Primary
+}
+
 /// Begins a failover in a new epoch.
 pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     let epoch = (core.current_epoch + 1).min(crate::EPOCH_MAX);
     core.raise_epoch(epoch);
     primary.failover.epoch = epoch;
     primary.failover.cause = cause;
+    primary.failover.may_force = false;
     primary.failover.saves_replica =
         cause == Cause::Down && primary.replicas.values().any(|replica| replica.keeps_data);
     primary.failover.promoted = None;
@@ -421,14 +431,30 @@ fn release_writers(core: &mut Core, primary: &mut Primary) {
     }
 }
 
+/// The time that a replica has to catch up in a handover.
+fn handover_timeout(primary: &Primary) -> Millis {
+    // The pause holds the hello messages of all sentinels, and their PINGs behind those. It must end
+    // before they find the primary down, and replace it without its help.
+    primary.failover_timeout().min(primary.options.down_after / 2).max(1)
+}
+
+/// Gives a handover up, and promotes its target without the primary. The target stays the same, so that
+/// a handover which ends after all leaves no second primary.
+fn force(core: &mut Core, primary: &mut Primary) {
+    let text =
+        format!("The primary of '{}' has not handed over, so the failover is forced", primary.name);
+    core.event(Level::Debug, "", text, None);
+    end_pause(core, primary);
+    primary.failover.cause = Cause::Forced;
+    enter_step(core, primary, Step::SendPromotion);
+}
+
 /// Asks the live primary to hand over to a replica. The primary pauses writes, and lets the replica
 /// take over once it has caught up.
 fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     let Some(replica) = primary.replicas.get(key) else { return false };
     let addr = &replica.node.addr;
-    // The pause holds the hello messages of all sentinels, and their PINGs behind those. It must end
-    // before they find the primary down, and replace it without its help.
-    let timeout = primary.failover_timeout().min(primary.options.down_after / 2).max(1);
+    let timeout = handover_timeout(primary);
     // FAILOVER releases the writers as soon as it has ended. They would get READONLY before they are disconnected.
     let pause = (timeout + (primary.options.down_after / 4).min(DISCONNECTION_MS)).to_string();
     let client = server_command(&primary.options, "client");
@@ -452,6 +478,10 @@ pub(crate) fn refused(core: &mut Core, primary: &mut Primary, why: &str) {
         return;
     }
     core.event(Level::Debug, "", format!("FAILOVER was refused: {why}"), None);
+    // A replica that lacks a write would lose more than those of the last moment.
+    if primary.failover.may_force && !why.starts_with("DIVERGED") {
+        return force(core, primary);
+    }
     abort(core, primary, "-failover-abort-slave-timeout");
 }
 
@@ -484,7 +514,13 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     {
         node.info_sent_at = Some(core.now);
     }
-    if core.now - primary.failover.step_at <= promotion_timeout(primary) {
+    let waited = core.now - primary.failover.step_at;
+    let is_hopeless =
+        primary.node.is_down() || waited > handover_timeout(primary) + 2 * PROMOTED_PERIOD;
+    if primary.failover.cause == Cause::Coordinated && primary.failover.may_force && is_hopeless {
+        return force(core, primary);
+    }
+    if waited <= promotion_timeout(primary) {
         return;
     }
 

@@ -247,6 +247,8 @@ pub struct Failover {
     pub delay_logged: Option<MonoTime>,
     /// This sentinel has paused the writers of the old primary, for a coordinated failover.
     pub has_paused: bool,
+    /// The operator wants this failover even if the primary cannot hand over.
+    pub may_force: bool,
 }
 
 /// The configuration of one monitored primary.

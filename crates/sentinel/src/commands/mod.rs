@@ -145,6 +145,7 @@ impl Sentinel {
             return;
         };
         let cause = match rest {
+            [] if failover::answers(&self.core, primary) => Cause::Coordinated,
             [] => Cause::Forced,
             [word] if word.eq_ignore_ascii_case(b"coordinated") => Cause::Coordinated,
             _ => {
@@ -167,6 +168,7 @@ impl Sentinel {
         let log = format!("Executing user requested FAILOVER of '{name}'");
         self.core.event(Level::Debug, "", log, None);
         failover::start(&mut self.core, primary, cause);
+        primary.failover.may_force = rest.is_empty();
         reply.ok();
     }
 

@@ -255,6 +255,7 @@ impl Core {
                 promoted: None,
                 delay_logged: None,
                 has_paused: false,
+                may_force: false,
             },
             rebooted_at: None,
         }

@@ -201,7 +201,6 @@ fn misconfigured_servers_are_pointed_at_the_primary() {
     });
 }
 
-/// FAILOVER of a live primary: forced, and coordinated, in which no write is lost.
 #[test]
 fn an_operator_can_fail_over_a_live_primary() {
     simulate!();
@@ -231,14 +230,32 @@ fn an_operator_can_fail_over_a_live_primary() {
 #[test]
 fn a_writer_sees_no_error_in_a_coordinated_failover() {
     simulate!();
+    loses_no_write("SENTINEL FAILOVER m COORDINATED");
+}
+
+#[test]
+fn a_plain_failover_of_a_live_primary_loses_no_write() {
+    simulate!();
+    loses_no_write("SENTINEL FAILOVER m");
+}
+
+#[test]
+fn a_plain_failover_is_forced_if_the_primary_cannot_hand_over() {
+    simulate!();
+    let servers = three_with(&Program::Ochre, &["--rename-command", "FAILOVER", ""]);
+    let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
+    settled(&watchers);
+    eventually("it begins", || watchers[0].client().shown("SENTINEL FAILOVER m") == "OK");
+    eventually("it has another primary", || watchers[0].primary_port() != servers[0].port());
+}
+
+fn loses_no_write(failover: &str) {
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
     settled(&watchers);
     let mut writer = servers[0].client();
     let mut count = writer.integer("INCR n");
-    eventually("it begins", || {
-        watchers[0].client().shown("SENTINEL FAILOVER m COORDINATED") == "OK"
-    });
+    eventually("it begins", || watchers[0].client().shown(failover) == "OK");
     eventually("the writer is disconnected", || {
         let Ok(reply) = writer.try_cmd(&["INCR", "n"]) else { return true };
         count += 1;
