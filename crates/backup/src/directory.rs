@@ -11,7 +11,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use ochre_disk::{self as disk, File, Marked, Metadata, Temporary};
+use ochre_disk::{self as disk, File, Marked, Metadata, Mode, Temporary};
 use ochre_rdb::checksum::Crc64;
 
 use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, UrlError, next_part};
@@ -115,7 +115,7 @@ impl Store for Directory<'_> {
             disk::create_directory(&self.path)?;
             // A leftover that stays only takes space, and must not prevent the backup.
             drop(self.remove_leftovers());
-            Temporary::beside(path)
+            Temporary::beside(path, Mode::of(&file.metadata()?))
         })?;
         let mut bytes = 0;
         let mut sum = Crc64::default();

@@ -63,6 +63,8 @@ pub struct Config {
     values: Vec<Value>,
     /// The default value of each directive.
     defaults: Vec<Value>,
+    /// The directives that the file or the command line has set.
+    pub(crate) stated: Vec<Id>,
     file: Option<PathBuf>,
     users: Vec<Vec<Vec<u8>>>,
     renames: Vec<(Vec<u8>, Vec<u8>)>,
@@ -87,6 +89,7 @@ impl Config {
         Config {
             values: defaults.clone(),
             defaults,
+            stated: Vec::new(),
             file: None,
             users,
             renames,
@@ -188,6 +191,11 @@ impl Config {
     /// Whether `group-peers` is set.
     pub(crate) fn has_peers(&self) -> bool {
         matches!(self.value(const { id("group-peers") }), Value::List(peers) if !peers.is_empty())
+    }
+
+    /// Whether the file or the command line has set a directive, even to its default.
+    pub fn is_stated(&self, id: Id) -> bool {
+        self.stated.contains(&id)
     }
 
     /// Whether a directive has its default.

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use ochre_os::process::Local;
 
+use crate::mode::Mode;
 use crate::system::SystemDisk;
 
 /// A file system: the operations on paths and directories.
@@ -20,7 +21,7 @@ pub trait Disk: Send + Sync {
     /// The names in a directory, in any order.
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
     /// Creates one directory, writable only by its owner.
-    fn create_directory(&self, path: &Path) -> io::Result<()>;
+    fn create_directory(&self, path: &Path, mode: Mode) -> io::Result<()>;
     /// Renames a file atomically. A file at `to` is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Gives a file a second name, which must be unused.
@@ -68,10 +69,10 @@ pub enum Access {
     /// Write anywhere in an existing file.
     Overwrite,
     /// Write at the end of a file, which is created if it is missing.
-    Append,
-    /// Write a file that must not exist yet. It gets these permission bits, or those of the umask.
+    Append(Mode),
+    /// Write a file that must not exist yet.
     /// The new file is locked, so that no server takes it for the leftover of a killed process.
-    Create(Option<u32>),
+    Create(Mode),
 }
 
 /// The description of a file or directory.

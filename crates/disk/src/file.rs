@@ -9,6 +9,7 @@ use std::path::Path;
 use ochre_os::sync::Mutex;
 
 use crate::device::{Access, Handle, Metadata, disk};
+use crate::mode::Mode;
 use crate::names::{parent, sync_directory};
 
 /// An open file on the disk of this process.
@@ -44,12 +45,12 @@ impl File {
 
     /// Creates a file for writing. Fails if the name is in use. The name is not durable.
     pub fn create_new(path: &Path) -> io::Result<Self> {
-        Self::with(path, Access::Create(None))
+        Self::with(path, Access::Create(Mode::UMASK))
     }
 
     /// Opens a file for appending, and creates it if it is missing. Its name is then durable.
-    pub fn create_log(path: &Path) -> io::Result<Self> {
-        let file = Self::with(path, Access::Append)?;
+    pub fn create_log(path: &Path, mode: Mode) -> io::Result<Self> {
+        let file = Self::with(path, Access::Append(mode))?;
         sync_directory(parent(path))?;
         Ok(file)
     }
@@ -58,7 +59,12 @@ impl File {
     pub fn open_log(path: &Path) -> io::Result<Self> {
         // Opening for appending would create a missing file.
         disk().metadata(path)?;
-        Self::with(path, Access::Append)
+        Self::with(path, Access::Append(Mode::UMASK))
+    }
+
+    /// Opens a file that exists only to be locked, and creates it if it is missing.
+    pub fn open_lock(path: &Path) -> io::Result<Self> {
+        Self::with(path, Access::Append(Mode::UMASK))
     }
 
     /// Makes a file of an earlier process durable. The bytes from `doubtful_from` on are written

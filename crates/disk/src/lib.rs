@@ -3,6 +3,7 @@
 //! - [`device`]: the trait `Disk`, which the operating system and the test disk implement;
 //! - [`File`]: an open file;
 //! - [`Replacement`] and [`replace`]: the only way to replace a file;
+//! - [`Mode`]: the permissions of a new file;
 //! - [`Marked`]: the name of a temporary file;
 //! - the other functions: names and directories;
 //! - [`testing`]: a disk that loses power and fails.
@@ -19,6 +20,7 @@
 pub mod device;
 mod file;
 mod mark;
+mod mode;
 mod names;
 mod replacement;
 mod system;
@@ -27,8 +29,9 @@ pub mod testing;
 pub use device::{Metadata, Space};
 pub use file::{File, read, read_text};
 pub use mark::Marked;
+pub use mode::Mode;
 pub use names::{
-    create_directory, link, list, may_exist, metadata, move_file, remove, remove_directory, space,
-    sync_directory, unused_name,
+    create_directory, create_directory_with, link, list, may_exist, metadata, move_file, remove,
+    remove_directory, space, sync_directory, unused_name,
 };
 pub use replacement::{Replacement, Temporary, link_or_copy, replace, replace_private};

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::device::{Disk, Metadata, Space, disk};
+use crate::mode::Mode;
 
 /// Describes a file or directory. Follows symbolic links.
 pub fn metadata(path: &Path) -> io::Result<Metadata> {
@@ -44,11 +45,16 @@ pub fn space(path: &Path) -> io::Result<Space> {
 /// Creates a directory and its missing parents. An existing directory is made durable too, because
 /// the process that created it may have been killed before its sync.
 pub fn create_directory(path: &Path) -> io::Result<()> {
+    create_directory_with(path, Mode::UMASK)
+}
+
+/// Like [`create_directory`], for a directory of copies. `mode` does not apply to its parents.
+pub fn create_directory_with(path: &Path, mode: Mode) -> io::Result<()> {
     let parent = parent(path);
     if parent != path && !may_exist(parent) {
         create_directory(parent)?;
     }
-    let is_new = match disk().create_directory(path) {
+    let is_new = match disk().create_directory(path, mode) {
         Ok(()) => true,
         Err(_) if metadata(path).is_ok_and(|found| found.is_directory) => false,
         Err(error) => return Err(error),

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::device::Access;
 use crate::file::File;
 use crate::mark::marked;
+use crate::mode::Mode;
 use crate::names::{link, metadata, remove, rename};
 
 /// A new file under a temporary name.
@@ -24,19 +25,15 @@ pub struct Temporary {
 
 impl Temporary {
     /// Creates an empty file. Its name is `path` with a new mark: see [`Temporary::path`].
-    pub fn create(path: &Path) -> io::Result<Self> {
-        Self::with_mode(path, None)
-    }
-
-    /// Creates an empty file in the directory of `target`, with a name derived from it.
-    pub fn beside(target: &Path) -> io::Result<Self> {
-        Self::create(&name_beside(target))
-    }
-
-    fn with_mode(path: &Path, mode: Option<u32>) -> io::Result<Self> {
+    pub fn create(path: &Path, mode: Mode) -> io::Result<Self> {
         let path = marked(path)?;
         let file = File::with(&path, Access::Create(mode))?;
         Ok(Self { file, path, is_renamed: false })
+    }
+
+    /// Creates an empty file in the directory of `target`, with a name derived from it.
+    pub fn beside(target: &Path, mode: Mode) -> io::Result<Self> {
+        Self::create(&target.with_added_extension("tmp"), mode)
     }
 
     /// The open file, for writing.
@@ -97,16 +94,16 @@ impl Replacement {
 /// Replaces or creates a small file, atomically and durably. An existing file keeps its permissions.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mode = match metadata(path) {
-        Ok(old) => Some(old.mode),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Ok(old) => Mode::exactly(old.mode),
+        Err(error) if error.kind() == ErrorKind::NotFound => Mode::UMASK,
         Err(error) => return Err(error),
     };
-    Temporary::with_mode(&name_beside(path), mode)?.store(content, path)
+    Temporary::beside(path, mode)?.store(content, path)
 }
 
 /// Like [`replace`], for a file that only its owner may read.
 pub fn replace_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    Temporary::with_mode(&name_beside(path), Some(0o600))?.store(content, path)
+    Temporary::beside(path, Mode::exactly(0o600))?.store(content, path)
 }
 
 /// Keeps a file under the unused name `to`. It is copied if the file system has no hard links.
@@ -114,10 +111,6 @@ pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     match link(from, to) {
         // The link has made the name durable. The content may still be only in the page cache.
         Ok(()) => File::adopt(to, u64::MAX),
-        Err(_) => Temporary::beside(to)?.store(File::open(from)?, to),
+        Err(_) => Temporary::beside(to, Mode::like(from))?.store(File::open(from)?, to),
     }
-}
-
-fn name_beside(target: &Path) -> PathBuf {
-    target.with_added_extension("tmp")
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::device::{Access, Disk, Handle, Metadata, Space};
+use crate::mode::Mode;
 
 pub(crate) struct SystemDisk;
 
@@ -17,18 +18,19 @@ impl Disk for SystemDisk {
         match access {
             Access::Read => options.read(true),
             Access::Overwrite => options.write(true),
-            Access::Append => options.append(true).create(true),
+            Access::Append(mode) => options.append(true).create(true).mode(mode.of_file()),
             Access::Create(mode) => {
                 // NFS gives a shared lock only to a reader.
-                options.read(true).write(true).create_new(true).mode(mode.unwrap_or(0o666))
+                options.read(true).write(true).create_new(true).mode(mode.of_file())
             }
         };
         let file = options.open(path)?;
         // The umask may have removed bits. Some volumes refuse chmod, so it is called only then.
-        if let Access::Create(Some(mode)) = access
-            && describe(&file.metadata()?).mode != mode
+        if let Access::Create(mode) = access
+            && mode.is_exact()
+            && describe(&file.metadata()?).mode != mode.of_file()
         {
-            file.set_permissions(Permissions::from_mode(mode))?;
+            file.set_permissions(Permissions::from_mode(mode.of_file()))?;
         }
 
         let file = SystemFile { file, is_locked: AtomicBool::new(false) };
@@ -47,8 +49,8 @@ impl Disk for SystemDisk {
         fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
     }
 
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().mode(0o755).create(path)
+    fn create_directory(&self, path: &Path, mode: Mode) -> io::Result<()> {
+        DirBuilder::new().mode(mode.of_directory()).create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -262,6 +262,8 @@ pub struct ReplicaState {
     pub took_ms: SteadyTime,
     /// Disconnect after the RDB transfer.
     pub rdb_only: bool,
+    /// Set for a replica of Redis or Valkey, until it has been sent a command that it lacks.
+    pub vocabulary: Option<crate::state::vocabulary::Vocabulary>,
 }
 
 /// The reply mode set by CLIENT REPLY.

@@ -192,6 +192,7 @@ fn load_as(
             loader.config.replace(*id, value.clone());
         }
     }
+    loader.config.stated.extend(loader.seen);
     Ok(loader.loaded)
 }
 

@@ -79,7 +79,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Refuse writes after a failed snapshot, until one succeeds.",
     ),
     row("appendonly", Kind::Bool, "no", "Log every write to the append-only file.")
-        .actions(&["switch-aof"])
+        .actions(&["lock-aof", "switch-aof"])
         .denied_while_loading(),
     row(
         "appendfsync",

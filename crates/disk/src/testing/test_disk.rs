@@ -148,7 +148,7 @@ impl TestDisk {
 
 impl Disk for TestDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn Handle>> {
-        let appends = access == Access::Append;
+        let appends = matches!(access, Access::Append(_));
         let inode = if matches!(access, Access::Read | Access::Overwrite) {
             self.run(Operation::Read, path, |image| image.inode(path))?
         } else {
@@ -176,7 +176,7 @@ impl Disk for TestDisk {
         })
     }
 
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
+    fn create_directory(&self, path: &Path, _: crate::Mode) -> io::Result<()> {
         self.run(Operation::Create, path, |image| image.add_name(Node::Directory, path))
     }
 

@@ -27,7 +27,7 @@ fn any_of(contents: &[&[u8]]) -> BTreeSet<Option<Vec<u8>>> {
 #[test]
 fn unsynced_data_is_lost_kept_cut_or_zeroed() {
     let disk = disk_with_file(b"ab");
-    let file = disk.open(Path::new("/d/file"), Access::Append).unwrap();
+    let file = disk.open(Path::new("/d/file"), Access::Append(crate::Mode::UMASK)).unwrap();
     file.write(b"cd").unwrap();
     assert_eq!(fates(&disk, "/d/file"), any_of(&[b"ab", b"abc", b"abcd", b"ab\0\0"]));
     file.sync().unwrap();
@@ -37,14 +37,17 @@ fn unsynced_data_is_lost_kept_cut_or_zeroed() {
 #[test]
 fn a_page_may_be_missing_between_two_others() {
     let disk = disk_with_file(b"");
-    disk.open(Path::new("/d/file"), Access::Append).unwrap().write(&[1; 3 * 4096]).unwrap();
+    disk.open(Path::new("/d/file"), Access::Append(crate::Mode::UMASK))
+        .unwrap()
+        .write(&[1; 3 * 4096])
+        .unwrap();
     assert!(fates(&disk, "/d/file").contains(&Some([[1; 4096], [0; 4096], [1; 4096]].concat())));
 }
 
 #[test]
 fn a_rename_needs_the_syncs_of_its_file_and_its_directory() {
     let disk = disk_with_file(b"old");
-    let file = disk.open(Path::new("/d/new"), Access::Create(None)).unwrap();
+    let file = disk.open(Path::new("/d/new"), Access::Create(crate::Mode::UMASK)).unwrap();
     file.write(b"new").unwrap();
     disk.rename(Path::new("/d/new"), Path::new("/d/file")).unwrap();
     assert!(fates(&disk, "/d/file").contains(&Some(Vec::new())));
@@ -57,7 +60,7 @@ fn a_rename_needs_the_syncs_of_its_file_and_its_directory() {
 #[test]
 fn the_files_of_a_lost_directory_are_lost_too() {
     let disk = disk_with_file(b"x");
-    disk.create_directory(Path::new("/d/e")).unwrap();
+    disk.create_directory(Path::new("/d/e"), crate::Mode::UMASK).unwrap();
     disk.link(Path::new("/d/file"), Path::new("/d/e/file")).unwrap();
     disk.sync_directory(Path::new("/d/e")).unwrap();
     assert!(fates(&disk, "/d/e/file").contains(&None));
@@ -68,7 +71,7 @@ fn the_files_of_a_lost_directory_are_lost_too() {
 #[test]
 fn a_failed_sync_drops_its_pages_and_a_file_remembers_that() {
     let disk = disk_with_file(b"ab");
-    let open = || disk.open(Path::new("/d/file"), Access::Append).unwrap();
+    let open = || disk.open(Path::new("/d/file"), Access::Append(crate::Mode::UMASK)).unwrap();
     let file = File::of(open());
     (&file).write_all(b"cd").unwrap();
     disk.intercept(|_| Err(ErrorKind::Other.into()));

@@ -80,7 +80,7 @@ pub fn update_write_limit(
         || matches!(state.feed_source, FeedSource::Log) && !state.rdb_only,
         |until| state.offset < until,
     );
-    let has_begun = replica.has_applied(0) || (is_fed && settings.backpressure_bytes == 0);
+    let has_begun = replica.is_following() || (is_fed && settings.backpressure_bytes == 0);
     let counts = has_begun && !(engine.group.is_on() && replica.group_link.is_some());
 
     let old = replica.write_limit.load(Relaxed);

@@ -39,7 +39,7 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
     let primary = known_primary(engine);
 
     let applied = |replica: &Replica| {
-        let offset = replica.has_applied(0).then(|| replica.acknowledged.load(Relaxed));
+        let offset = replica.is_following().then(|| replica.acknowledged.load(Relaxed));
         Some((replica.group_link.as_ref()?.handshake.status.id, offset))
     };
     let has_ignored_snapshot = engine.saves.state().has_ignored_snapshot;

@@ -121,7 +121,6 @@ pub fn connected_replicas(
     for replica in engine.replicas.all() {
         if let Some(link) = &replica.group_link
             && replica.has_applied(0)
-            && !replica.has_diverged.load(Relaxed)
         {
             replicas.push(ConnectedReplica {
                 status: link.handshake.status,

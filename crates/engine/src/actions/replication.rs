@@ -136,6 +136,23 @@ pub fn serve_waiting(engine: &Engine) {
     engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
 }
 
+/// Notes that a replica is about to get these bytes of the stream. If it lacks one of their commands, it
+/// counts as diverged until its next full synchronization.
+pub fn check_commands(engine: &Engine, state: &mut crate::session::ReplicaState, bytes: &[u8]) {
+    let Some(vocabulary) = &mut state.vocabulary else { return };
+    let Some(command) = vocabulary.first_lacking(engine.registry, bytes) else { return };
+    state.vocabulary = None;
+    state.replica.has_diverged.store(true, Ordering::Relaxed);
+
+    let (ip, port) = state.replica.address();
+    engine.host.log(&format!(
+        "Replica {ip}:{port} lacks the command {}, so it drops that write with its transaction. Until its \
+         next full synchronization, WAIT and FAILOVER do not count it. Replace it with Ochre, or do without that command.",
+        command.to_uppercase()
+    ));
+    engine.replicas.lacking.lock().insert((ip, port));
+}
+
 impl AckWait {
     /// The numbers of local AOFs (0 or 1) and of replicas that have reached the offset.
     fn counts(&self, engine: &Engine) -> (u64, u64) {

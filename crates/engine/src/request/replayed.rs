@@ -7,17 +7,17 @@
 //! **Errors are never silent.** All are counted. The first `ERRORS_SHOWN` are logged, and then one
 //! every ten seconds. A command that is invalid in a file (`stops`) ends its replay: the start fails
 //! with the file, the offset and the reason. A command of the primary's stream is skipped, as Redis
-//! and Valkey do, since offsets must agree. So is one in a replica's file. If it was a write, the
-//! replica has diverged ([`Divergence`]). `propagation-error-behavior` can end the process instead.
+//! and Valkey do, since offsets must agree. So is one in a replica's file, or after
+//! `--skip-unloadable`. If it was a write, a replica has diverged ([`Divergence`]). `propagation-error-behavior` can end the process instead.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use ochre_base::trace::{self, Trace};
 use ochre_command::ReplyError;
-use ochre_command::outcome::SYNTAX;
+use ochre_command::outcome::{NO_SUCH_KEY, NOT_FLOAT, NOT_INTEGER, SYNTAX};
 use ochre_command::spec::{Flags, Special};
 use ochre_config::snapshot::PropagationError;
-use ochre_families::dump::{BAD_FOOTER, BAD_VALUE};
 use ochre_replication::group::Machine;
 
 use crate::actions::group;
@@ -57,11 +57,19 @@ fn warn_of_disk(cx: &Context<'_>) {
 }
 
 /// Whether an error aborts the replay of a file. A refused command does, because no server writes
-/// one. So does a failed SELECT, because the next writes would have no database. So does an
-/// unknown option or payload, which a newer version has written.
+/// one. So does a failed SELECT, because the next writes would have no database. So does a write
+/// that the file's author could run, and this server cannot: it has a lower limit, or lacks an option.
 fn stops(row: Option<&Row>, refused: bool, error: &ReplyError) -> bool {
-    let is_unknown = [SYNTAX, BAD_FOOTER, BAD_VALUE].iter().any(|it| it.0 == error.0);
-    refused || selects(row) || is_unknown
+    let flags = row.map_or(Flags::empty(), |row| row.spec.flags);
+    let is_write = flags.contains(Flags::WRITE) && !flags.contains(Flags::RUNS_SCRIPT);
+    refused || selects(row) || error.0 == SYNTAX.0 || (is_write && !is_due_to_data(error))
+}
+
+/// Whether the data has caused an error, so that any server would give it. An edited file has such writes.
+fn is_due_to_data(error: &ReplyError) -> bool {
+    let code = error.0.split(' ').next().unwrap_or_default();
+    ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP"].contains(&code)
+        || [NOT_INTEGER, NOT_FLOAT, NO_SUCH_KEY].iter().any(|it| it.0 == error.0)
 }
 
 fn selects(row: Option<&Row>) -> bool {
@@ -73,14 +81,15 @@ fn selects(row: Option<&Row>) -> bool {
 #[cold]
 pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
     let engine = cx.engine;
-    let text = shown(&error.0);
+    let text = shown(error, cx.worker.runtime.settings.log_hides_keys);
     cx.worker.replay_outcome.error = Some(text.clone());
 
     let is_membership = error.0 == UNKNOWN_MEMBERSHIP.0;
     let refused = refused || is_membership;
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
-    let is_skipped = is_replica && engine.loading.is_on();
+    let is_skipped = (is_replica && engine.loading.is_on())
+        || (engine.loading.skips_unloadable() && !selects(row));
     if cx.worker.source == Source::File && stops(row, refused, error) && !is_skipped {
         cx.worker.replay_outcome.refusal.get_or_insert(text);
         return;
@@ -132,8 +141,14 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     }
 }
 
-fn shown(text: &str) -> String {
-    let line = text.lines().next().unwrap_or_default();
+/// The text of an error for the log and for INFO, whose readers may have no right to the data.
+fn shown(error: &ReplyError, hides_data: bool) -> String {
+    let line = error.0.lines().next().unwrap_or_default();
+    let line = line.split(", with args beginning with").next().unwrap_or_default();
+    // A text that is made at run time may quote an argument.
+    if hides_data && matches!(error.0, Cow::Owned(_)) && !line.starts_with("ERR unknown command") {
+        return "an error whose text hide-user-data-from-log hides".to_owned();
+    }
     let cut = line.char_indices().map(|(at, _)| at).find(|at| *at >= ERROR_SHOWN);
     line[..cut.unwrap_or(line.len())].to_owned()
 }

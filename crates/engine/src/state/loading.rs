@@ -16,6 +16,8 @@ pub struct Loading {
     aside: AtomicBool,
     /// See [`Loading::is_incomplete`].
     incomplete: AtomicBool,
+    /// See [`Loading::skips_unloadable`].
+    skips_unloadable: AtomicBool,
     /// Start time.
     began_s: AtomicTime<SteadySecond>,
     /// Total bytes to load; 0 if unknown.
@@ -120,6 +122,16 @@ impl Loading {
     /// Marks the data as incomplete before it is dropped, or as complete after a load or a promotion.
     pub fn set_incomplete(&self, incomplete: bool) {
         self.incomplete.store(incomplete, Ordering::Release);
+    }
+
+    /// Whether the operator has allowed this load to leave out what this server cannot take.
+    pub fn skips_unloadable(&self) -> bool {
+        self.skips_unloadable.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Loading::skips_unloadable`], before the load.
+    pub fn set_skips_unloadable(&self, skips: bool) {
+        self.skips_unloadable.store(skips, Ordering::Relaxed);
     }
 
     /// Records the number of bytes read.

@@ -37,4 +37,5 @@ pub mod snapshots;
 pub(crate) mod top_keys;
 pub mod tracking;
 pub mod transfer;
+pub mod vocabulary;
 pub mod wait;

@@ -13,7 +13,7 @@
 //! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] ensures
 //! that only one thread ends a wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
@@ -55,7 +55,7 @@ pub struct Replica {
     pub has_loaded: AtomicBool,
     /// The replica has reported an offset of its AOF.
     pub has_aof: AtomicBool,
-    /// The replica has said that it lacks a write, so it will never catch up.
+    /// The replica lacks a write, so it will never catch up. It has said so, or it lacks the command.
     pub has_diverged: AtomicBool,
     /// The log offset beyond which writers wait for this replica: see [`crate::actions::backlog`].
     pub(crate) write_limit: AtomicU64,
@@ -90,14 +90,30 @@ impl Replica {
     /// Writes from before the first replica have the offset 0. So a replica that has confirmed
     /// nothing has not even reached that offset.
     pub(crate) fn has_applied(&self, offset: u64) -> bool {
-        self.online.load(Ordering::Relaxed)
-            && self.has_loaded.load(Ordering::Relaxed)
+        self.is_following()
+            && self.is_whole()
             && self.acknowledged.load(Ordering::Relaxed) >= offset
+    }
+
+    /// Whether the replica has loaded its snapshot, and gets the stream.
+    pub(crate) fn is_following(&self) -> bool {
+        self.online.load(Ordering::Relaxed) && self.has_loaded.load(Ordering::Relaxed)
+    }
+
+    /// Whether the replica has all writes up to its offset, as far as this server knows.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.has_diverged.load(Ordering::Relaxed)
+    }
+
+    /// The address at which the replica listens. It stays the same when the replica reconnects.
+    pub(crate) fn address(&self) -> (String, u16) {
+        (self.ip.clone(), self.port.load(Ordering::Relaxed))
     }
 
     /// Whether the replica has confirmed that all writes up to `offset` are on its disk.
     pub(crate) fn has_synced(&self, offset: u64) -> bool {
         self.online.load(Ordering::Relaxed)
+            && self.is_whole()
             && self.has_aof.load(Ordering::Relaxed)
             && self.synced.load(Ordering::Relaxed) >= offset
     }
@@ -142,6 +158,8 @@ pub enum Required {
 pub struct Replicas {
     count: AtomicUsize,
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
+    /// The addresses of the replicas that were sent a command that they lack, since their last snapshot.
+    pub(crate) lacking: Mutex<BTreeSet<(String, u16)>>,
     /// The lowest write limit of all replicas. It changes under the lock of `by_client`.
     pub(crate) write_limit: AtomicU64,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
@@ -175,6 +193,7 @@ impl Default for Replicas {
         Self {
             count: AtomicUsize::new(0),
             by_client: Mutex::default(),
+            lacking: Mutex::default(),
             write_limit: NO_LIMIT.into(),
             waiting: Mutex::default(),
             waiting_count: AtomicUsize::new(0),

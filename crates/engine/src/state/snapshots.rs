@@ -150,6 +150,8 @@ pub struct State {
     pub aof_left: bool,
     /// The start has loaded the AOF, and not an RDB file that seems to have been restored.
     pub has_ignored_snapshot: bool,
+    /// The file that this server has locked, so that no other one writes its AOF.
+    pub aof_lock: Option<std::path::PathBuf>,
     /// The status of backups.
     pub backup: Backup,
 }

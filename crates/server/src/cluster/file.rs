@@ -27,7 +27,8 @@ impl NodesFile {
         let shown = path.display();
         let failed = |error: io::Error| anyhow!("Can't open {shown}: {}", reason(&error));
         // This also makes the name of nodes.conf durable, if a killed process has just replaced it.
-        let lock = File::create_log(&path.with_added_extension("lock")).map_err(failed)?;
+        let lock = File::create_log(&path.with_added_extension("lock"), disk::Mode::UMASK)
+            .map_err(failed)?;
         if !lock.try_lock().map_err(failed)? {
             bail!(
                 "Sorry, the cluster configuration file {shown} is already used by a different node. \

@@ -474,7 +474,9 @@ fn read_log(
     room: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), ()> {
+    let start = out.len();
     state.offset = engine.log.read(state.offset, room, out).map_err(drop)?;
+    replication::check_commands(engine, state, &out[start..]);
     engine.log.pin(state.replica.client, state.offset);
     Ok(())
 }

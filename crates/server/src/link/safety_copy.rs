@@ -26,6 +26,7 @@ use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
 use super::transfer::is_empty;
+use crate::persist::safety_copies::BEFORE_RESYNC;
 use crate::persist::save;
 use crate::process::{instance, log, reason, unfinished_snapshot};
 
@@ -116,7 +117,9 @@ fn copy(engine: &'static Engine) -> io::Result<()> {
 }
 
 fn names(settings: &Settings) -> [PathBuf; 2] {
-    ["before-resync", "before-resync.2"].map(|end| settings.dbfilename.with_added_extension(end))
+    let first = settings.dbfilename.with_added_extension(BEFORE_RESYNC);
+    let second = first.with_added_extension("2");
+    [first, second]
 }
 
 /// Returns the file name for a new safety copy of `bytes` bytes. If the new copy takes the first of

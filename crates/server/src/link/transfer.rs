@@ -1,7 +1,7 @@
 //! Receives the primary's RDB and loads it into the keyspace.
 //!
 //! Via disk (`repl-diskless-load disabled`): the old data is served until the whole RDB has
-//! arrived. The file then becomes this server's `dbfilename`, so that a restart finds the data.
+//! arrived, and a trial has decoded it. The file then becomes this server's `dbfilename`, so that a restart finds the data.
 //! Directly from the socket: any old data is dropped first, and a save follows if save points are
 //! configured.
 //!
@@ -16,7 +16,7 @@
 //! Clients get -LOADING during a load (`Engine::loading`). From dropping the old data until the
 //! load completes, the server uses a fresh replication ID, so that neither a promotion nor a
 //! sub-replica can mistake partial data for a known state. A failed in-place load leaves an empty
-//! keyspace, which is never saved (`Loading::is_incomplete`).
+//! keyspace, which is never saved or read (`Loading::is_incomplete`).
 //!
 //! A node of a synchronous group drops its data only for a complete snapshot that is no older, and
 //! finishes that load even if its primary changes. Otherwise one failover could cost two members.
@@ -48,6 +48,7 @@ use crate::persist::aof::directory;
 use crate::persist::load::{
     self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, TempKeyspace, load_functions,
 };
+use crate::persist::modes;
 use crate::persist::received::Received;
 use crate::process::{log, reason};
 
@@ -152,7 +153,8 @@ fn load_from_disk(
     total: Option<u64>,
 ) -> Result<(), LinkError> {
     let engine = sync.context.engine;
-    let received = Received::create(&engine.settings().dir, total)?;
+    let settings = &engine.settings();
+    let received = Received::create(&settings.dir, modes::snapshot(settings), total)?;
     let received = to_file(sync, received)?;
 
     let origin = Origin::read(File::open(received.path())?);
@@ -192,11 +194,12 @@ fn keep(sync: &FullSync<'_, '_, '_>, received: Replacement) {
     // A running save holds the old data and must not overwrite this file.
     let claim = engine.saves.claim_urgently(Work::Save, clock.now().steady_ms.second());
     let dirty = engine.counters().dirty;
-    let is_logged = sync.context.services.aof.is_on();
-    let kept = received
-        .commit(&settings.dbfilename)
-        // The AOF holds the old data until it is restarted.
-        .and_then(|()| if is_logged { Ok(()) } else { directory::outdate(settings) });
+    // The AOF holds the old data until it is restarted.
+    let kept = if sync.context.services.aof.is_on() {
+        received.commit(&settings.dbfilename)
+    } else {
+        directory::supersede(engine, received)
+    };
 
     if let Err(error) = &kept {
         log::warning(&format!(
@@ -215,7 +218,7 @@ pub(super) fn is_empty(engine: &Engine) -> bool {
     })
 }
 
-/// Receives the RDB, and checks its format: at its start, or throughout if its version is unknown.
+/// Receives the RDB, and checks it: at its start, and throughout if there is old data to lose.
 fn to_file(sync: &mut FullSync<'_, '_, '_>, mut file: Received) -> Result<Replacement, LinkError> {
     let mut part = Vec::new();
     let mut is_complete = false;
@@ -223,7 +226,6 @@ fn to_file(sync: &mut FullSync<'_, '_, '_>, mut file: Received) -> Result<Replac
         is_complete = sync.connection.lock().read_snapshot(&mut part)?;
     }
     check_format(sync.context, &part[..])?;
-    let may_have_foreign_types = load::may_have_foreign_types(&part);
 
     file.write_all(&part)?;
     while !is_complete {
@@ -233,19 +235,21 @@ fn to_file(sync: &mut FullSync<'_, '_, '_>, mut file: Received) -> Result<Replac
     }
 
     let file = file.finish()?;
-    if may_have_foreign_types {
+    let engine = sync.context.engine;
+    if !is_empty(engine) || !engine.scripts.sources().is_empty() {
         check_file(sync, File::open(file.path())?)?;
     }
     Ok(file)
 }
 
-/// Looks for unknown types in a whole file, while the old data is still served.
+/// Finds out whether a file would load, while the old data is still served.
 fn check_file(sync: &mut FullSync<'_, '_, '_>, file: File) -> Result<(), LinkError> {
     let context = sync.context;
+    let bytes = file.metadata()?.bytes;
     let mut source = Source { sync, from: Payload::File(file), failure: None };
 
-    check_format(context, &mut source)?;
-    source.failure.map_or(Ok(()), Err)
+    let tried = load::trial(context.engine, &mut source, context.services.clock.now(), bytes);
+    tried.map_err(|why| source.failure.take().unwrap_or(LinkError::NoSnapshot(why)))
 }
 
 fn check_format(context: &LinkContext, rdb: impl Read) -> Result<(), LinkError> {

@@ -122,6 +122,11 @@ fn resume(engine: &Engine, stored: &Stored) -> bool {
     true
 }
 
+/// Whether a member of a group has left its ID here.
+pub(super) fn exists(settings: &Settings) -> bool {
+    read_verified(settings).is_some()
+}
+
 /// Whether the previous process has acknowledged only whole, synced writes to its AOF.
 pub(crate) fn was_always_synced(settings: &Settings) -> bool {
     settings.sync_replicas > 0 && read(settings).is_some_and(|stored| stored.kind == ALWAYS)
@@ -183,6 +188,9 @@ impl IdentityFile {
 
     /// Follows new settings. Call it before they make the AOF less safe.
     pub(crate) fn configure(&self, engine: &Engine, settings: &Settings) {
+        if settings.sync_replicas != engine.settings().sync_replicas {
+            super::member::store(settings);
+        }
         if self.state.lock().is_wanted == is_wanted(settings) {
             return;
         }
@@ -275,7 +283,10 @@ impl IdentityFile {
 
         let settings = &engine.settings();
         let has_files = settings.append_only || disk::may_exist(&settings.dbfilename);
-        if has_files && let Err(error) = write(&path(engine), &stored) {
+        if has_files
+            && settings.sync_replicas > 0
+            && let Err(error) = write(&path(engine), &stored)
+        {
             let why = reason(&error);
             log::warning(&format!("Cannot write {NAME}: {why}. The node may start with a new ID."));
         }

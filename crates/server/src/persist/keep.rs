@@ -1,27 +1,28 @@
 //! **A start never cuts off or deletes data without keeping a copy and naming it in the log.**
 //!
 //! Each copy is made here. It is durable before the original changes, and never replaces an earlier
-//! copy. Only an operator deletes one. If a copy cannot be made, the start fails.
+//! copy. Only an operator deletes one ([`super::safety_copies`]). If a copy cannot be made, the start fails.
 
 use std::io::{self, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::Manifest;
-use ochre_disk::{self as disk, File, Temporary};
+use ochre_disk::{self as disk, File, Mode, Temporary};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Work;
 
-use super::save;
+use super::safety_copies::{BEFORE_CLEANUP, CUT_AT, IGNORED, UNLISTED};
+use super::{resume, save};
 use crate::process::{log, unfinished_snapshot};
 
 /// Moves the bytes of a file from `offset` on into a new file, and returns its path. The caller
 /// logs that path, and syncs the shortened file.
 pub(crate) fn cut_tail(path: &Path, offset: u64) -> io::Result<PathBuf> {
     let original = File::open_log(path)?;
-    let copy = disk::unused_name(&path.with_added_extension(format!("cut-at-{offset}")))?;
+    let copy = disk::unused_name(&path.with_added_extension(format!("{CUT_AT}{offset}")))?;
     let mut tail = File::open(path)?;
     tail.seek(SeekFrom::Start(offset))?;
-    Temporary::beside(&copy)?.store(tail, &copy)?;
+    Temporary::beside(&copy, Mode::like(path))?.store(tail, &copy)?;
     original.truncate(offset)?;
     Ok(copy)
 }
@@ -33,7 +34,7 @@ pub(super) fn unlisted(path: &Path) -> io::Result<()> {
         other => other?,
     };
     if found.bytes > 0 && !found.is_directory {
-        let copy = disk::unused_name(&path.with_extension("unlisted"))?;
+        let copy = disk::unused_name(&path.with_extension(UNLISTED))?;
         disk::move_file(path, &copy)?;
         log::warning(&format!("Moved an AOF file that no manifest lists to {}", copy.display()));
     }
@@ -60,10 +61,27 @@ pub(super) fn whole_aof(
     Ok(copy)
 }
 
+/// Keeps a snapshot that a start has not loaded, unless an earlier start has. Returns the copy's path.
+pub(super) fn ignored_snapshot(path: &Path) -> io::Result<PathBuf> {
+    let id = resume::id_of_snapshot(path)?;
+    let first = path.with_added_extension(IGNORED);
+    let mut copy = first.clone();
+    let mut number = 1_u64;
+    while disk::may_exist(&copy) {
+        if resume::id_of_snapshot(&copy)? == id {
+            return Ok(copy);
+        }
+        number += 1;
+        copy = first.with_added_extension(number.to_string());
+    }
+    disk::link_or_copy(path, &copy)?;
+    Ok(copy)
+}
+
 /// Keeps the data that was just loaded, before the keys of other nodes' slots are deleted.
 pub(crate) fn loaded_data(engine: &'static Engine) -> io::Result<()> {
     let settings = &engine.settings();
-    let copy = disk::unused_name(&settings.dbfilename.with_added_extension("before-cleanup"))?;
+    let copy = disk::unused_name(&settings.dbfilename.with_added_extension(BEFORE_CLEANUP))?;
     if settings.append_only {
         let now = engine.host.now();
         let _claim = engine.saves.claim_urgently(Work::Copy, now.steady_ms.second());

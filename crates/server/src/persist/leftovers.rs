@@ -86,7 +86,7 @@ fn is_left_snapshot(
     path: &Path,
     complete: &mut Vec<PathBuf>,
 ) -> io::Result<bool> {
-    if settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name) {
+    if is_in_settings(settings, name) {
         return Ok(false);
     }
 
@@ -112,6 +112,23 @@ fn is_left_snapshot(
         log::notice(&format!("Keeping {}, which may be a complete snapshot", path.display()));
     }
     Ok(false)
+}
+
+fn is_in_settings(settings: &Settings, name: &str) -> bool {
+    settings.dbfilename.ends_with(name) || settings.backup.restore_url.ends_with(name)
+}
+
+/// Whether a file is a leftover that a start keeps, because it may be the best copy of the data.
+pub(super) fn is_complete_snapshot(
+    settings: &Settings,
+    name: &str,
+    path: &Path,
+) -> io::Result<bool> {
+    let is_snapshot = Marked::parse(name).is_some_and(|it| SNAPSHOTS.contains(&&*it.plain));
+    Ok(is_snapshot
+        && !is_in_settings(settings, name)
+        && !File::is_locked(path)?
+        && may_be_complete(&mut File::open(path)?)?)
 }
 
 /// An RDB file ends with the byte 0xff, and a checksum of eight bytes.

@@ -11,7 +11,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use ochre_disk::{self as disk, Replacement, Space, Temporary};
+use ochre_disk::{self as disk, Mode, Replacement, Space, Temporary};
 
 /// Bytes written between checks of the free space.
 const POLL_EVERY: u64 = 16 << 20;
@@ -36,17 +36,18 @@ pub(crate) struct Received {
 
 impl Received {
     /// Creates the file. `bytes` is the announced size, if any.
-    pub(crate) fn create(dir: &Path, bytes: Option<u64>) -> io::Result<Self> {
-        Self::create_in(dir, bytes, disk::space)
+    pub(crate) fn create(dir: &Path, mode: Mode, bytes: Option<u64>) -> io::Result<Self> {
+        Self::create_in(dir, mode, bytes, disk::space)
     }
 
     fn create_in(
         dir: &Path,
+        mode: Mode,
         bytes: Option<u64>,
         room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
         let path = dir.join("temp-received.rdb");
-        let temporary = Temporary::create(&path)?;
+        let temporary = Temporary::create(&path, mode)?;
         let mut received = Self { temporary, unchecked: 0, room };
         received.check_free_space(bytes.unwrap_or(0))?;
         Ok(received)
@@ -106,14 +107,14 @@ mod tests {
             Ok(Space { free: (120 << 20) - written, total: 1000 << 20 })
         }
         let dir = scratch_dir("received");
-        let refused = Received::create_in(&dir, Some(101 << 20), room).unwrap_err();
+        let refused = Received::create_in(&dir, Mode::UMASK, Some(101 << 20), room).unwrap_err();
         assert_eq!(
             refused.to_string(),
             "a file of 101 MB does not fit on the disk: 120 MB are free, and 20 MB of them have to \
              stay free"
         );
-        assert!(Received::create_in(&dir, Some(u64::MAX), room).is_err());
-        let mut endless = Received::create_in(&dir, None, room).unwrap();
+        assert!(Received::create_in(&dir, Mode::UMASK, Some(u64::MAX), room).is_err());
+        let mut endless = Received::create_in(&dir, Mode::UMASK, None, room).unwrap();
         let block = vec![0; 1 << 20];
         let written = (0..200).take_while(|_| endless.write_all(&block).is_ok()).count();
         assert!((100..=120).contains(&written), "{written} MB");

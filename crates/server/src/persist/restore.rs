@@ -18,7 +18,7 @@
 //! otherwise a restore that was never needed would bring old data back after a later loss.
 
 use std::io::BufWriter;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ochre_backup::destination::Object;
 use ochre_backup::{Destination, Inspected, Tee, inspect};
@@ -29,6 +29,7 @@ use ochre_engine::engine::Engine;
 use ochre_rdb::LoadError;
 
 use crate::persist::aof::directory::Directory;
+use crate::persist::modes;
 use crate::persist::received::Received;
 use crate::process::{instance, log, reason};
 
@@ -153,7 +154,7 @@ fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<()
     }
 
     log::notice(&format!("There is no data file: restoring from {url}"));
-    let file = fetch(&Destination::open(url, &stop)?, &settings.dir)?;
+    let file = fetch(&Destination::open(url, &stop)?, settings)?;
 
     if let Some(markers) = &markers {
         disk::replace(&pending, format!("{url}\n").as_bytes()).map_err(RestoreError::Install)?;
@@ -169,9 +170,9 @@ fn end_pending(settings: &Settings) -> std::io::Result<()> {
 }
 
 /// Downloads the backup into a temporary file in `dir`.
-fn fetch(destination: &Destination<'_>, dir: &Path) -> Result<Replacement, RestoreError> {
+fn fetch(destination: &Destination<'_>, settings: &Settings) -> Result<Replacement, RestoreError> {
     if let Some(object) = destination.read_itself()? {
-        let (file, good) = copy(object, dir)?;
+        let (file, good) = copy(object, settings)?;
         log_restored(&good, "the object");
         return Ok(file);
     }
@@ -179,7 +180,7 @@ fn fetch(destination: &Destination<'_>, dir: &Path) -> Result<Replacement, Resto
     let found = destination.list()?;
     for backup in &found {
         let object = destination.read(&backup.name)?;
-        match copy(object, dir) {
+        match copy(object, settings) {
             Ok((file, good)) => {
                 log_restored(&good, &backup.name);
                 return Ok(file);
@@ -203,9 +204,12 @@ fn log_restored(good: &Inspected, what: &str) {
 }
 
 /// Downloads an object into a file while validating it.
-fn copy(object: Object<'_>, dir: &Path) -> Result<(Replacement, Inspected), LoadError> {
+fn copy(object: Object<'_>, settings: &Settings) -> Result<(Replacement, Inspected), LoadError> {
     let bytes = object.size();
-    let mut file = BufWriter::with_capacity(BUFFER, Received::create(dir, Some(bytes))?);
+    let mut file = BufWriter::with_capacity(
+        BUFFER,
+        Received::create(&settings.dir, modes::aof(settings), Some(bytes))?,
+    );
     let good = inspect(Tee::new(object, &mut file), bytes)?;
     let file = file.into_inner().map_err(std::io::IntoInnerError::into_error)?;
     Ok((file.finish()?, good))

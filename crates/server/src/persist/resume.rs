@@ -51,16 +51,21 @@ pub(super) fn after_snapshot(engine: &Engine, path: &Path, expired: Expired) -> 
 /// begins a new history. Its ID is derived from the file's size and first bytes, which include the
 /// save date, so each startup on that file gets the same ID.
 pub(super) fn position_of_snapshot(path: &Path, keys: u64) -> io::Result<Position> {
-    /// Number of leading bytes that identify a snapshot file.
-    const SAMPLE: u64 = 4096;
     let stated = Origin::read(File::open(path)?).position();
     if let Some(position) = stated.filter(|it| keys == 0 || it.lineage.last_write != Point::EMPTY) {
         return Ok(position);
     }
+    let lineage = Lineage::at(id_of_snapshot(path)?, Point::Unlogged(keys.max(1)));
+    Ok(Position { lineage, db: 0, membership: None })
+}
+
+/// An ID that all copies of a snapshot file have.
+pub(super) fn id_of_snapshot(path: &Path) -> io::Result<String> {
+    /// Number of leading bytes that identify a snapshot file.
+    const SAMPLE: u64 = 4096;
     let mut sample = disk::metadata(path)?.bytes.to_le_bytes().to_vec();
     File::open(path)?.take(SAMPLE).read_to_end(&mut sample)?;
-    let lineage = Lineage::at(history::id_of(&sample), Point::Unlogged(keys.max(1)));
-    Ok(Position { lineage, db: 0, membership: None })
+    Ok(history::id_of(&sample))
 }
 
 /// Adopts the replication position at the end of the loaded AOF in `dir`. `verdicts` has one
@@ -127,7 +132,8 @@ pub(super) fn after_aof(
     Ok(())
 }
 
-fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
+/// The replication position at the last seal of one file.
+pub(super) fn position_of_aof(file: &mut File, verdict: &Verdict) -> Option<Position> {
     // Without a seal, only the snapshot at the start of the file can state a position.
     if verdict.sealed == verdict.start {
         return Origin::read(file).position();

@@ -15,7 +15,7 @@ use ochre_base::memory::{Uncounted, Working};
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
-use ochre_disk::{File, Replacement, Temporary};
+use ochre_disk::{File, Mode, Replacement, Temporary};
 use ochre_engine::actions::{backlog, history};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
@@ -31,9 +31,9 @@ use ochre_resp::push_command;
 
 use super::aof::command_base;
 use super::capture::{Encoded, Records};
-use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD};
+use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, SHARD_FIELD};
 use super::share::Share;
-use super::{Form, Reader, aof};
+use super::{Form, Reader, aof, modes};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason, temporary, unfinished_snapshot};
 
@@ -89,15 +89,18 @@ fn save_cut(engine: &'static Engine, claim: Claim, cut: Cut) -> io::Result<()> {
 /// Writes a snapshot under a temporary name, and renames it to the configured file.
 fn replace_file(engine: &'static Engine, settings: &Settings, cut: Cut) -> io::Result<()> {
     let is_newer_than_aof = cut.is_newer_than_aof;
-    let file = cut.write(engine, settings, &unfinished_snapshot(&settings.dir), false)?;
-    file.finish()?.commit(&settings.dbfilename)?;
+    let path = unfinished_snapshot(&settings.dir);
+    let file = cut.write(engine, settings, &path, modes::snapshot(settings), false)?.finish()?;
     // A start prefers the AOF. So that must have all that the snapshot has, or give way to it.
     if is_newer_than_aof {
-        return aof::directory::outdate(settings);
+        return aof::directory::supersede(engine, file);
     }
-    engine.host.sync_log(engine).map_err(|error| {
+    let synced = engine.host.sync_log(engine);
+    // The snapshot may be the only way to save the data from a failing AOF.
+    file.commit(&settings.dbfilename)?;
+    synced.map_err(|error| {
         let why = reason(&error);
-        io::Error::other(format!("the snapshot is saved, but a start would load the AOF: {why}"))
+        io::Error::other(format!("the snapshot is saved, but the AOF lacks some of it: {why}"))
     })
 }
 
@@ -126,11 +129,12 @@ pub(super) fn write_base(
         return Err(error);
     }
 
+    let mode = modes::aof(settings);
     if settings.aof_has_snapshot {
-        return cut.write(engine, settings, path, true)?.finish();
+        return cut.write(engine, settings, path, mode, true)?.finish();
     }
     let dialect = cut.form.dialect.common();
-    let snapshot = cut.write(engine, settings, &path.with_extension("rdb"), true)?;
+    let snapshot = cut.write(engine, settings, &path.with_extension("rdb"), mode, true)?;
     command_base::translate(engine, &snapshot, path, &dialect, &definitions, now)
 }
 
@@ -144,7 +148,7 @@ pub(crate) fn write_for_backup(
     let settings = &engine.settings();
     let mut cut = Cut::take(Reader::File, engine, now, || ());
     cut.origin = None;
-    cut.write(engine, settings, path, false)?.finish()
+    cut.write(engine, settings, path, modes::copy(settings), false)?.finish()
 }
 
 /// The number of keys and of TTLs in each database when the snapshot began.
@@ -206,6 +210,8 @@ struct Origin {
     db: DbIndex,
     /// The slots that move key by key, encoded for the aux field.
     open_slots: String,
+    /// The ID of the node's shard, in a cluster.
+    shard: Option<String>,
     membership: Option<Membership>,
 }
 
@@ -218,7 +224,8 @@ impl Origin {
         lineage.end_at(lineage.current.end.min(Point::Logged(offset)));
         let view = engine.cluster.handle().map(|handle| handle.view());
         let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
-        Self { lineage, db, open_slots, membership: engine.group.membership() }
+        let shard = view.map(|view| view.me().shard.to_string());
+        Self { lineage, db, open_slots, shard, membership: engine.group.membership() }
     }
 
     /// The aux fields that record the replication position in an RDB.
@@ -235,6 +242,7 @@ impl Origin {
                 fields.push((OPEN_SLOTS_FIELD, self.open_slots.clone()));
             }
         }
+        fields.extend(self.shard.clone().map(|shard| (SHARD_FIELD, shard)));
         fields.push((LINEAGE_FIELD, self.lineage.to_string()));
         fields
     }
@@ -331,9 +339,10 @@ impl Cut {
         engine: &'static Engine,
         settings: &Settings,
         path: &Path,
+        mode: Mode,
         is_aof_base: bool,
     ) -> io::Result<Temporary> {
-        let temporary = Temporary::create(path).inspect_err(|_| self.abandon(engine))?;
+        let temporary = Temporary::create(path, mode).inspect_err(|_| self.abandon(engine))?;
         let buffer = BufWriter::with_capacity(BUFFER, temporary.file());
         self.write_to(engine, settings, buffer, is_aof_base)?.flush()?;
         Ok(temporary)
@@ -488,7 +497,7 @@ pub(super) fn without_keys(
     with_functions: bool,
 ) -> io::Result<Temporary> {
     let settings = &engine.settings();
-    let temporary = Temporary::create(path)?;
+    let temporary = Temporary::create(path, modes::aof(settings))?;
     let sink = IoSink(BufWriter::new(temporary.file()));
     let sources = if with_functions { engine.scripts.sources() } else { Vec::new() };
     let content = Content { has_functions: !sources.is_empty(), ..Content::default() };

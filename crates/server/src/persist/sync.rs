@@ -307,7 +307,7 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
 
     let written = if content == SnapshotContent::All {
         let cut = Cut::take(reader(requests), engine, now, at_cut);
-        cut.write(engine, settings, &path, false)
+        cut.write(engine, settings, &path, super::modes::copy(settings), false)
     } else {
         let all = engine.shards.lock_all();
         at_cut();

@@ -36,6 +36,7 @@ const ACTIONS: &[(&str, Action)] = &[
     // TLS comes before the ports, so that their first clients can use it.
     ("tls", Fallible(load_tls)),
     ("change-dir", Fallible(change_dir)),
+    ("lock-aof", Fallible(lock_aof)),
     ("oom-score", Fallible(set_oom_score)),
     ("metrics", Fallible(|change| move_web_port(change, open_metrics))),
     ("console", Fallible(|change| move_web_port(change, open_console))),
@@ -155,6 +156,8 @@ pub(super) enum Cause {
     Port,
     #[error("Failed to bind to specified addresses.")]
     Bind,
+    #[error(transparent)]
+    AofInUse(crate::persist::aof::lock::InUse),
     #[error(transparent)]
     Web(PortError),
 }
@@ -430,6 +433,14 @@ fn configure(&Change { process, engine, settings }: &Change<'_>) {
     members::configure(engine, process.links, settings);
     crash::configure(settings.crash_log);
     log::configure(settings);
+}
+
+/// Refuses to switch on an AOF that another server writes.
+fn lock_aof(&Change { process, engine, settings }: &Change<'_>) -> Result<Undo, Cause> {
+    if settings.append_only {
+        process.aof.lock(engine, settings).map_err(Cause::AofInUse)?;
+    }
+    Ok(Undo::RunAgain)
 }
 
 /// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.

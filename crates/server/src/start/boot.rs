@@ -14,6 +14,7 @@ use ochre_engine::version::{BUILD, OCHRE, REPORTED};
 use crate::check;
 use crate::persist::aof::recover::{self, Recovery, Until};
 use crate::persist::aof::{self, undo};
+use crate::persist::safety_copies;
 use crate::process::configuration::{defaults, load};
 use crate::process::huge_pages::HugePages;
 use crate::process::supervise::Manager;
@@ -97,11 +98,17 @@ fn run_server(mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
     let dir = ochre_os::process::directory().unwrap_or_default();
-    let only_lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
+    let only_lists = take_flag(&mut args, "--recover-list");
+    let lists_copies = take_flag(&mut args, "--list-copies");
+    let erases_copies = take_flag(&mut args, "--erase-copies");
     let recovery = take_recovery(&mut args)?;
     let (config, notices) = load(defaults()?, &args)?;
     if only_lists {
         return Ok(list(&Settings::of(&config), recovery.until));
+    }
+    if lists_copies || erases_copies {
+        safety_copies::list(&Settings::of(&config), erases_copies && !lists_copies)?;
+        return Ok(ExitCode::SUCCESS);
     }
     if recovery.until.is_some() && recovery.from.is_none() && !Settings::of(&config).append_only {
         bail!("--recover-until replays the AOF and requires 'appendonly yes'");
@@ -137,8 +144,15 @@ fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     let settings = Settings::of(&config);
     let parts = running::assemble(config, &settings, &Manager::Nobody, false)?;
     undo::exit_before_memory_ends()?;
+    // The server has run without each write that fails here.
+    parts.engine.loading.set_skips_unloadable(true);
     aof::extract::run(parts.engine, dir.as_ref())?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Removes an option without a value from `args`. Returns whether it was there.
+fn take_flag(args: &mut Vec<OsString>, flag: &str) -> bool {
+    args.extract_if(.., |arg| arg == flag).count() > 0
 }
 
 /// Removes an option and its value from `args`, and returns the value. `needs` describes it.
@@ -175,6 +189,7 @@ fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
         "0",
     ];
 
+    let skips_unloadable = take_flag(args, "--skip-unloadable");
     let until = take_option(args, "--recover-until", "a target (time:, offset: or before:)")?;
     let until = until.map(|text| Until::parse(&text.to_string_lossy())).transpose()?;
 
@@ -187,7 +202,7 @@ fn take_recovery(args: &mut Vec<OsString>) -> anyhow::Result<Recovery> {
         }
         args.extend(WRITES_NOTHING.map(OsString::from));
     }
-    Ok(Recovery { until, from })
+    Ok(Recovery { until, from, skips_unloadable })
 }
 
 /// Lists the recovery points without changing any file.

@@ -11,7 +11,7 @@ use ochre_base::trace::{self, Trace};
 use ochre_config::parse::Loaded;
 use ochre_config::{Config, Settings};
 use ochre_engine::actions::{acl, elector, membership};
-use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots, note_foreign_data};
+use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, note_foreign_data};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -28,7 +28,7 @@ use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{Aof, recovery_files};
 use crate::persist::backup::Backups;
 use crate::persist::identity::IdentityFile;
-use crate::persist::{home, identity, keep, leftovers, load, restore};
+use crate::persist::{foreign_keys, home, identity, ignored, leftovers, load, member, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
@@ -342,13 +342,21 @@ impl Running {
         // With `--recover-from`, the files in `dir` may be those of a running server.
         let mut spare_snapshots = Vec::new();
         if recovery.from.is_none() {
+            if settings.append_only {
+                shared.aof.lock(engine, settings)?;
+            }
             home::check_before_load(settings)?;
+            member::check_before_load(engine, settings)?;
             spare_snapshots = leftovers::remove(settings);
             identity::check_before_load(settings, recovery.until.is_some())
                 .map_err(identity_error)?;
         }
-        restore::at_start(engine, began.steady_ms.second())?;
         link::role::take_primary(engine);
+        if recovery.from.is_none() {
+            ignored::check_aof(engine, &shared.aof)?;
+        }
+        restore::at_start(engine, began.steady_ms.second())?;
+        engine.loading.set_skips_unloadable(recovery.skips_unloadable);
 
         let bytes = if recovery.from.is_some() {
             // The size is not known here. Any number above 0 begins the loading state.
@@ -373,8 +381,9 @@ impl Running {
             None if settings.append_only => shared.aof.start(engine, &now, until),
             None => load::at_start(engine, began, &now),
         };
-        let loaded = loaded.and_then(|()| keep_foreign_keys(engine));
+        let loaded = loaded.and_then(|()| Ok(foreign_keys::check(engine)?));
         let loaded = loaded.and_then(|()| join_group(engine, shared));
+        engine.loading.set_skips_unloadable(false);
         drop(busy);
 
         // A shutdown during loading is not a load failure.
@@ -463,19 +472,6 @@ fn join_group(engine: &Engine, shared: &Shared) -> anyhow::Result<()> {
         elector::ignore_replicaof(engine);
     }
     Ok(())
-}
-
-/// Keeps a copy of the loaded data if startup is about to delete some of its keys.
-fn keep_foreign_keys(engine: &'static Engine) -> anyhow::Result<()> {
-    if foreign_slots(engine).is_empty() {
-        return Ok(());
-    }
-    keep::loaded_data(engine).map_err(|error| {
-        let why = reason(&error);
-        anyhow::anyhow!(
-            "Cannot keep a copy of the loaded keys that other nodes own: {why}. Exiting."
-        )
-    })
 }
 
 /// Makes the server a node of a cluster: reads nodes.conf and opens the port of the bus. Nothing is sent before the data

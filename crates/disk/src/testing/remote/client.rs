@@ -60,7 +60,7 @@ impl Disk for RemoteDisk {
         let method = match access {
             Access::Read => "open",
             Access::Overwrite => "overwrite",
-            Access::Append => "append",
+            Access::Append(_) => "append",
             Access::Create(_) => "create",
         };
         let number = self.call(request(method).path(path)?)?.take_number()?;
@@ -76,7 +76,7 @@ impl Disk for RemoteDisk {
         (0..reply.take_number()?).map(|_| Ok(reply.take_path()?.into())).collect()
     }
 
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
+    fn create_directory(&self, path: &Path, _: crate::Mode) -> io::Result<()> {
         self.call(request("create_directory").path(path)?).map(drop)
     }
 

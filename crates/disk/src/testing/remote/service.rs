@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::message::Message;
+use crate::Mode;
 use crate::device::{Access, Disk, Handle};
 use crate::testing::TestDisk;
 
@@ -85,8 +86,8 @@ impl Shared {
         match &method[..] {
             b"open" => return self.open(path, Access::Read),
             b"overwrite" => return self.open(path, Access::Overwrite),
-            b"append" => return self.open(path, Access::Append),
-            b"create" => return self.open(path, Access::Create(None)),
+            b"append" => return self.open(path, Access::Append(Mode::UMASK)),
+            b"create" => return self.open(path, Access::Create(Mode::UMASK)),
             b"metadata" => reply = reply.metadata(disk.metadata(path)?),
             b"list" => {
                 let names = disk.list(path)?;
@@ -95,7 +96,7 @@ impl Shared {
                     reply = reply.bytes(name.as_encoded_bytes());
                 }
             }
-            b"create_directory" => disk.create_directory(path)?,
+            b"create_directory" => disk.create_directory(path, Mode::UMASK)?,
             b"rename" => disk.rename(path, &request.take_path()?)?,
             b"link" => disk.link(path, &request.take_path()?)?,
             b"remove" => disk.remove(path)?,

@@ -83,6 +83,20 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         }
     }
 
+    let is_candidate = |it: &&std::sync::Arc<crate::state::replicas::Replica>| {
+        request
+            .target
+            .as_ref()
+            .is_none_or(|target| it.address() == (target.host.clone(), target.port))
+    };
+    if !request.force && !engine.replicas.all().iter().filter(is_candidate).any(|it| it.is_whole())
+    {
+        // A sentinel knows this code, and does not force the failover then.
+        return Err(ReplyError::fixed(
+            "DIVERGED FAILOVER target replica lacks a write. It needs a full synchronization first.",
+        ));
+    }
+
     engine.host.log("FAILOVER requested");
     trace::emit(|| Trace::FailoverRequested);
     if !failover::begin(engine, &role, request) {

@@ -29,6 +29,7 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::replicas::{AckWait, NO_LIMIT, Replica, Required};
 use crate::state::transfer::{ReplicaVersion, SnapshotContent, SyncRequest};
+use crate::state::vocabulary::Vocabulary;
 
 /// First version of Valkey whose replicas accept CLUSTER SETSLOT.
 const SETSLOT_SINCE: u8 = 8;
@@ -298,6 +299,15 @@ fn become_replica(
         group_link: votes::link_of(cx),
     });
 
+    // A replica that resumes the stream still lacks what it has dropped.
+    if from.is_none() {
+        cx.engine.replicas.lacking.lock().remove(&replica.address());
+    } else if cx.engine.replicas.lacking.lock().contains(&replica.address()) {
+        replica.has_diverged.store(true, Ordering::Relaxed);
+    }
+    // Only Ochre sends a lineage.
+    let vocabulary = announced.lineage.is_none().then(|| Vocabulary::of(announced.wants.reader));
+
     let rdb_only = announced.rdb_only;
     let feed_source = if from.is_some() { FeedSource::Log } else { FeedSource::Nothing };
     info.set_flag(FLAG_REPLICA, true);
@@ -312,6 +322,7 @@ fn become_replica(
         interleaves_until: None,
         took_ms,
         rdb_only,
+        vocabulary,
     };
     cx.session.replica = Some(Box::new(state));
     Ok(())

@@ -297,7 +297,10 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             return Err(CheckError::CopyExists(target.to_owned()));
         }
 
-        let copy = Temporary::beside(target)?;
+        // A closed directory protects its files too, and the copy may leave it.
+        let originals = self.valid.iter().flat_map(|(path, _)| path.ancestors().take(2));
+        let mode = originals.fold(disk::Mode::UMASK, |mode, path| mode & disk::Mode::like(path));
+        let copy = Temporary::beside(target, mode)?;
         for (path, records) in &self.valid {
             copy_without_notes(File::open(path)?, records, BufWriter::new(copy.file()))?;
         }

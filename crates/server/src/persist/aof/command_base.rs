@@ -74,7 +74,7 @@ pub(crate) fn translate(
 
     let head = Head { written_s: now.unix_ms.seconds(), predecessor: engine.saves.predecessor() };
     let mut target = Target {
-        file: Temporary::create(path)?,
+        file: Temporary::create(path, ochre_disk::Mode::like(snapshot.path()))?,
         sealer: Sealer::default(),
         part: head.line().into_bytes(),
         failure: None,

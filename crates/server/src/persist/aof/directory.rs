@@ -3,26 +3,34 @@
 //! Invariant: a file is durable before a manifest lists it, and is removed only after a durable
 //! manifest has retired it. After a failed [`Directory::commit`] either manifest may be on the disk,
 //! so the files of both stay.
+//!
+//! Two empty files lie beside the manifest. The server that writes the AOF locks `STEM.lock`. `STEM.inactive`
+//! says that a server has left the AOF, or has not completed it, so a start need not take it for current.
 
 use std::io;
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::{Entry, Manifest};
 use ochre_config::Settings;
-use ochre_disk::{self as disk, File, Replacement};
+use ochre_disk::{self as disk, File, Mode, Replacement};
+use ochre_engine::engine::Engine;
 
 use super::error::ManifestError;
 use super::writer::Writer;
 use crate::persist::keep;
 use crate::process::{log, reason};
 
+/// The end of the name of an incremental file.
+const INCREMENT: &str = ".incr.aof";
+
 /// An AOF directory and its manifest.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Directory {
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Common prefix of the file names.
     pub(super) stem: String,
-    pub(super) manifest: Manifest,
+    pub(crate) manifest: Manifest,
 }
 
 impl Directory {
@@ -37,6 +45,7 @@ impl Directory {
     pub(crate) fn for_new_base(settings: &Settings) -> io::Result<Self> {
         let mut directory = Self::of(settings);
         disk::create_directory(&directory.path)?;
+        directory.mark_inactive()?;
         match directory.stored_manifest()? {
             Some(manifest) => directory.manifest = manifest,
             None => directory.keep_unlisted()?,
@@ -48,11 +57,95 @@ impl Directory {
         self.path.join(format!("{}.manifest", self.stem))
     }
 
+    pub(super) fn lock_path(&self) -> PathBuf {
+        self.path.join(format!("{}.lock", self.stem))
+    }
+
+    /// Whether another server has locked this AOF.
+    pub(crate) fn is_anothers(&self, engine: &Engine) -> bool {
+        let path = self.lock_path();
+        // A missing file has no lock, and neither has one on a file system without locks.
+        engine.saves.state().aof_lock.as_ref() != Some(&path)
+            && File::is_locked(&path).unwrap_or(false)
+    }
+
+    fn inactive_path(&self) -> PathBuf {
+        self.path.join(format!("{}.inactive", self.stem))
+    }
+
+    /// Whether the AOF was switched off, or its first rewrite has not ended.
+    pub(crate) fn is_inactive(&self) -> bool {
+        disk::may_exist(&self.inactive_path())
+    }
+
+    pub(super) fn mark_inactive(&self) -> io::Result<()> {
+        File::create_log(&self.inactive_path(), Mode::UMASK).map(drop)
+    }
+
+    /// Notes that the files have all writes from now on. A failure is logged.
+    pub(super) fn mark_active(&self) {
+        let path = self.inactive_path();
+        if disk::may_exist(&path)
+            && let Err(error) = disk::remove(&path)
+        {
+            log::warning(&format!("Cannot remove {}: {}", path.display(), reason(&error)));
+        }
+    }
+
+    /// The mode of a file or directory that is no more open than this AOF.
+    pub(crate) fn mode(&self) -> Mode {
+        // Without a list, the directory's own mode still counts.
+        let names = disk::list(&self.path).unwrap_or_default();
+        let is_data = |name: &str| name == self.stem || self.number_of(name).is_some();
+        let files = names.iter().filter(|name| is_data(&name.to_string_lossy()));
+        files.fold(Mode::like(&self.path), |mode, name| mode & Mode::like(&self.path.join(name)))
+    }
+
+    /// The paths of the listed files, in order.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.manifest.files().map(|entry| self.path.join(&entry.name)).collect()
+    }
+
+    /// The files of an AOF that has lost its manifest, in order: the newest base, and the incremental
+    /// files. Without a base there are none, because an unfinished first rewrite looks like that.
+    pub(crate) fn orphans(&self) -> io::Result<Vec<PathBuf>> {
+        if !disk::metadata(&self.path).is_ok_and(|found| found.is_directory) {
+            return Ok(Vec::new());
+        }
+        let bases = self.unlisted()?.into_iter().filter(|name| !name.ends_with(INCREMENT));
+        let Some(base) = bases.max_by_key(|name| self.number_of(name)) else {
+            return Ok(Vec::new());
+        };
+        Ok([vec![self.path.join(base)], self.later_increments()?].concat())
+    }
+
+    /// The unlisted incremental files that are newer than all listed ones, in order.
+    pub(crate) fn later_increments(&self) -> io::Result<Vec<PathBuf>> {
+        let last = self.manifest.increments.last().map(|entry| entry.seq);
+        let mut names = self.unlisted()?;
+        names.retain(|name| name.ends_with(INCREMENT) && self.number_of(name) > last);
+        names.sort_by_key(|name| self.number_of(name));
+        Ok(names.iter().map(|name| self.path.join(name)).collect())
+    }
+
+    /// Keeps the listed files in a new directory that is named after `label`, and logs that.
+    pub(super) fn keep_all(&self, engine: &Engine, label: &str) -> io::Result<()> {
+        if self.manifest.files().next().is_none() {
+            return Ok(());
+        }
+        let now_ms = engine.host.now().unix_ms.as_millis();
+        let copy = self.path.join(format!("{}.{label}.{now_ms}", self.stem));
+        let copy = keep::whole_aof(&self.manifest_path(), &self.manifest, &copy)?;
+        let settings = engine.settings();
+        log::warning(&format!("The original AOF files are kept in {}", settings.shown(&copy)));
+        Ok(())
+    }
+
     /// The manifest on the disk; `None` if it is missing or invalid.
-    fn stored_manifest(&self) -> io::Result<Option<Manifest>> {
+    pub(crate) fn stored_manifest(&self) -> io::Result<Option<Manifest>> {
         match disk::read(&self.manifest_path()) {
             Ok(bytes) => Ok(Manifest::parse(&String::from_utf8_lossy(&bytes)).ok()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -63,19 +156,17 @@ impl Directory {
         for name in disk::list(&self.path)? {
             let name = name.to_string_lossy().into_owned();
             let is_listed = self.manifest.files().any(|entry| entry.name == name);
-            if self.is_data_file(&name) && !is_listed {
+            if self.number_of(&name).is_some() && !is_listed {
                 found.push(name);
             }
         }
         Ok(found)
     }
 
-    /// Whether a name has the form `STEM.NUMBER.KIND` of a base file or an incremental file.
-    fn is_data_file(&self, name: &str) -> bool {
-        let Some(rest) = name.strip_prefix(&self.stem) else { return false };
-        let Some(rest) = rest.strip_prefix('.') else { return false };
-        let Some((number, kind)) = rest.split_once('.') else { return false };
-        number.parse::<u64>().is_ok() && matches!(kind, "base.rdb" | "base.aof" | "incr.aof")
+    /// The number in the name `STEM.NUMBER.KIND` of a base or incremental file; `None` for other names.
+    fn number_of(&self, name: &str) -> Option<u64> {
+        let (number, kind) = name.strip_prefix(&self.stem)?.strip_prefix('.')?.split_once('.')?;
+        number.parse().ok().filter(|_| matches!(kind, "base.rdb" | "base.aof" | "incr.aof"))
     }
 
     /// Sets aside all base and incremental files. The caller has found no manifest.
@@ -118,7 +209,7 @@ impl Directory {
         let path = self.path.join(&name);
         // A crash during a first rewrite leaves such a file, whose commands must not be replayed.
         keep::unlisted(&path)?;
-        Ok((Writer::new(name, File::create_log(&path)?), manifest))
+        Ok((Writer::new(name, File::create_log(&path, self.mode())?), manifest))
     }
 
     /// Makes `base` the whole AOF.
@@ -167,7 +258,7 @@ impl Directory {
             log::notice(&format!("Removing the history file {}", entry.name));
             match disk::remove(&self.path.join(entry.name)) {
                 // An earlier attempt may have ended before its commit.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if error.kind() == NotFound => {}
                 other => other?,
             }
         }
@@ -181,23 +272,29 @@ impl Directory {
 
     /// Whether the snapshot file is newer than the AOF, and no server has appended to the AOF since.
     /// A power cut may have shortened it.
-    pub(super) fn is_outdated(&self) -> io::Result<bool> {
+    pub(crate) fn is_outdated(&self) -> io::Result<bool> {
         let Some(bytes) = self.manifest.outdated_at else { return Ok(false) };
         Ok(self.bytes()? <= bytes)
     }
 }
 
-/// Marks the manifest, if any, as older than the RDB file, so that the next start with
+/// Makes `snapshot` the RDB file, and marks the manifest, if any, as older. So the next start with
 /// `appendonly yes` loads the RDB. The caller must have claimed the save.
-pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
+pub(crate) fn supersede(engine: &Engine, snapshot: Replacement) -> io::Result<()> {
+    let settings = &engine.settings();
     let mut directory = Directory::of(settings);
+    let is_own = disk::may_exist(&directory.manifest_path()) && !directory.is_anothers(engine);
+    // After a crash between the two steps, the start must not fail for the newer snapshot.
+    let marked = if is_own { directory.mark_inactive() } else { Ok(()) };
+    snapshot.commit(&settings.dbfilename)?;
+
     // An invalid manifest is reported by the start that needs it.
-    let Some(mut manifest) = directory.stored_manifest()? else { return Ok(()) };
+    let Some(mut manifest) = directory.stored_manifest()?.filter(|_| is_own) else { return marked };
     manifest.outdated_at = Some(sizes(&directory.path, &manifest)?.iter().sum());
-    directory.commit(manifest)
+    directory.commit(manifest).and(marked)
 }
 
-/// Whether an AOF exists, and [`outdate`] has not marked it.
+/// Whether an AOF exists, and [`supersede`] has not marked it.
 pub(crate) fn is_current(settings: &Settings) -> io::Result<bool> {
     let manifest = Directory::of(settings).stored_manifest()?;
     Ok(manifest.is_some_and(|manifest| manifest.outdated_at.is_none()))
@@ -213,7 +310,7 @@ pub(super) fn read_manifest(path: &Path) -> Result<Manifest, ManifestError> {
 /// reports it.
 pub(super) fn sizes(dir: &Path, manifest: &Manifest) -> io::Result<Vec<u64>> {
     let bytes = |entry: &Entry| match disk::metadata(&dir.join(&entry.name)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(1),
+        Err(error) if error.kind() == NotFound => Ok(1),
         other => Ok(other?.bytes),
     };
     manifest.files().map(bytes).collect()

@@ -103,7 +103,7 @@ fn explain(refusal: &Refusal, offset: u64) -> String {
         trace::emit(|| Trace::AofNeedsDatabase);
         ". Set 'databases' to at least what it was when the file was written"
     } else {
-        ""
+        ". To skip each such command with its transaction, start once with --skip-unloadable"
     };
     format!(
         "cannot be loaded: the command at offset {offset} is refused: {reason}{hint}. Nothing in \

@@ -1,6 +1,7 @@
 //! The append-only file: every effect on disk, in the order of the log.
 //!
 //! - [`directory`]: the manifest and its files;
+//! - [`lock`]: keeping a second server out;
 //! - [`writer`]: appending to one file;
 //! - [`group_commit`]: which event loop writes and syncs;
 //! - [`start`], [`single`]: taking over the files of an earlier process;
@@ -33,11 +34,12 @@ mod error;
 pub(crate) mod extract;
 mod group_commit;
 pub(crate) mod load;
+pub(crate) mod lock;
 pub(crate) mod recover;
 pub(crate) mod recovery_files;
 mod replay;
 pub(crate) mod rewrite;
-mod single;
+pub(super) mod single;
 mod start;
 pub(crate) mod undo;
 mod writer;
@@ -77,6 +79,10 @@ pub(crate) struct Aof {
     on: AtomicBool,
     state: Mutex<State>,
     commit: GroupCommit,
+    /// The locked file. The engine has its path, for the threads that save snapshots.
+    lock: Mutex<Option<File>>,
+    /// The files may have writes that this process has not loaded.
+    is_unloaded: AtomicBool,
 }
 
 /// The relation of the files in the AOF manifest to the data in memory.
@@ -280,6 +286,12 @@ impl Aof {
     pub(crate) fn close(&self) {
         self.on.store(false, Ordering::Release);
         *self.state() = State::default();
+        *self.lock.lock() = None;
+    }
+
+    /// Makes the next rewrite keep a copy of the files that it replaces.
+    pub(super) fn keep_before_replacing(&self) {
+        self.is_unloaded.store(true, Ordering::Relaxed);
     }
 
     /// Whether the AOF was just enabled and its initial files are incomplete.

@@ -85,6 +85,8 @@ pub(crate) struct Recovery {
     pub(crate) until: Option<Until>,
     /// `--recover-from`: an AOF directory that is only read.
     pub(crate) from: Option<PathBuf>,
+    /// `--skip-unloadable`.
+    pub(crate) skips_unloadable: bool,
 }
 
 /// Loads the AOF in `dir` without changing it. Stops at `until`, or else before the deletion for

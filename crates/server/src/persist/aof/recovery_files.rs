@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::{Entry, Manifest, Part};
 use ochre_config::Settings;
-use ochre_disk::{self as disk, File};
+use ochre_disk::{self as disk, File, Mode};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::log::Mark;
 use ochre_observe::deletions::{Deletion, RecoveryFiles, Verb};
@@ -40,7 +40,7 @@ use super::directory::{Directory, read_manifest};
 use super::{Aof, Phase, State};
 use crate::process::{log, reason};
 
-const PARENT: &str = "ochre-recovery";
+pub(crate) const PARENT: &str = "ochre-recovery";
 pub(super) const MANIFEST: &str = "held.manifest";
 const MARKS: &str = "marks";
 const ABOUT: &str = "about";
@@ -76,18 +76,18 @@ pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Opti
 /// Creates the files that can undo a deletion, with the snapshot in `path` as their base.
 fn keep_snapshot(path: &Path, deletion: &Deletion, files: &RecoveryFiles) -> io::Result<()> {
     let base = Entry { name: "snapshot.rdb".into(), seq: 1, part: Part::Base };
-    create_dir(&files.dir)?;
+    create_dir(&files.dir, Mode::like(path))?;
     disk::link(path, &files.dir.join(&base.name))?;
     write_manifest(&files.dir, &Manifest { base: Some(base), ..Manifest::default() })?;
     // This file comes last: a start takes it as proof that the recovery directory is whole.
     disk::replace(&files.dir.join(ABOUT), about(deletion, files).as_bytes())
 }
 
-fn create_dir(dir: &Path) -> io::Result<()> {
+fn create_dir(dir: &Path, mode: Mode) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         disk::create_directory(parent)?;
     }
-    disk::create_directory(dir)
+    disk::create_directory_with(dir, mode)
 }
 
 /// Records where the records of mass deletions will lie in the incremental file `name`. `directory`
@@ -124,7 +124,7 @@ fn add_marks(directory: &Directory, dir: &Path, lines: &str, about: &str) -> io:
         // Only the figures have changed, and they are not worth a sync.
         return (&File::open_log(&dir.join(ABOUT))?).write_all(about.as_bytes());
     }
-    create_dir(dir)?;
+    create_dir(dir, directory.mode())?;
     let manifest = Manifest { history: Vec::new(), ..directory.manifest.clone() };
     for entry in manifest.files() {
         link(directory, dir, entry)?;
@@ -390,15 +390,20 @@ fn give_up(files: &RecoveryFiles, error: &io::Error) {
 
 /// Removes a directory of AOF files that are no longer needed for an undo.
 pub(crate) fn remove(dir: &Path) {
-    // `about` is removed first and durably, so that a partly removed directory never looks whole.
-    let ended = match disk::remove(&dir.join(ABOUT)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => disk::sync_directory(dir),
-    };
-    match ended.and_then(|()| disk::remove_directory(dir)) {
+    match try_remove(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             log::warning(&format!("Cannot remove {}: {}", dir.display(), reason(&error)));
         }
         _ => {}
     }
+}
+
+/// Like [`remove`], for a caller that reports the error.
+pub(crate) fn try_remove(dir: &Path) -> io::Result<()> {
+    // `about` is removed first and durably, so that a partly removed directory never looks whole.
+    match disk::remove(&dir.join(ABOUT)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => disk::sync_directory(dir)?,
+    }
+    disk::remove_directory(dir)
 }

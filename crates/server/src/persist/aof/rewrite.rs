@@ -25,6 +25,7 @@ use ochre_engine::state::snapshots::{Claim, Work};
 use super::directory::Directory;
 use super::writer::Writer;
 use super::{Aof, Phase, State, recovery_files};
+use crate::persist::safety_copies::IGNORED;
 use crate::persist::save;
 use crate::process::{log, reason};
 
@@ -67,7 +68,7 @@ impl Aof {
         let gaps = engine.saves.aof_gaps.load(Ordering::Relaxed);
         let result = match (phase, after) {
             (Phase::Complete, _) => self.compact(engine, settings, now()),
-            (Phase::Off, After::Off) => write_base_only(engine, settings, now()),
+            (Phase::Off, After::Off) => self.write_base_only(engine, settings, now()),
             _ => self.write_anew(engine, settings, now()),
         };
         if result.is_ok() {
@@ -127,9 +128,34 @@ impl Aof {
         Ok(())
     }
 
+    /// Prepares the directory of an AOF that is off or lost for a new base file.
+    fn take_directory(&self, engine: &Engine, settings: &Settings) -> io::Result<Directory> {
+        self.lock(engine, settings).map_err(io::Error::other)?;
+        let directory = Directory::for_new_base(settings)?;
+        if self.is_unloaded.load(Ordering::Relaxed) {
+            directory.keep_all(engine, IGNORED)?;
+            self.is_unloaded.store(false, Ordering::Relaxed);
+        }
+        Ok(directory)
+    }
+
+    /// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
+    fn write_base_only(
+        &self,
+        engine: &'static Engine,
+        settings: &Settings,
+        now: Now,
+    ) -> io::Result<()> {
+        let mut directory = self.take_directory(engine, settings)?;
+        let base = save::write_base(engine, settings, &temporary(settings), now, || Ok(()))?;
+        directory.replace_all(base)?;
+        directory.remove_history(settings);
+        Ok(())
+    }
+
     /// Replaces an AOF that is off or lost by the data in memory.
     fn write_anew(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
-        let mut directory = Directory::for_new_base(settings)?;
+        let mut directory = self.take_directory(engine, settings)?;
         let (next, manifest) = directory.create_increment()?;
         let new_names = [
             manifest.next_base(&directory.stem, settings.aof_has_snapshot).name,
@@ -167,6 +193,7 @@ impl Aof {
             (Ok(()), before) => {
                 state.phase = Phase::Complete;
                 set_left(engine, false);
+                directory.mark_active();
                 if before == Phase::Lost {
                     log::warning(
                         "The AOF has been rewritten from memory. Writes are accepted again.",
@@ -193,6 +220,11 @@ impl Aof {
     pub(crate) fn switch_off(&self, engine: &Engine) {
         let mut state = self.state();
         state.finish(engine);
+        if state.phase != Phase::Off
+            && let Err(error) = state.directory.mark_inactive()
+        {
+            log::warning(&format!("Cannot note that the AOF is off: {}", reason(&error)));
+        }
         if engine.saves.cancel_if(|work| work == Work::Rewrite) {
             log::notice("Killing the running AOF rewrite (a thread, not a child process)");
         }
@@ -230,13 +262,4 @@ impl State {
 /// Records whether future snapshots are newer than the files in the AOF manifest.
 fn set_left(engine: &Engine, is_left: bool) {
     engine.saves.change(|state| state.aof_left = is_left);
-}
-
-/// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
-fn write_base_only(engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
-    let mut directory = Directory::for_new_base(settings)?;
-    let base = save::write_base(engine, settings, &temporary(settings), now, || Ok(()))?;
-    directory.replace_all(base)?;
-    directory.remove_history(settings);
-    Ok(())
 }

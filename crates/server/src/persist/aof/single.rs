@@ -36,6 +36,13 @@ pub(super) fn path(settings: &Settings) -> PathBuf {
     settings.dir.join(&settings.append_name)
 }
 
+/// The path of the single-file AOF, if there is one that has not been taken over.
+pub(crate) fn with_data(settings: &Settings) -> Option<PathBuf> {
+    let path = path(settings);
+    let is_file = disk::metadata(&path).is_ok_and(|found| !found.is_directory);
+    (is_file && !is_placeholder(&path)).then_some(path)
+}
+
 /// Whether the directory's base file is a single-file AOF that Ochre has taken over.
 pub(super) fn is_base(directory: &Directory, settings: &Settings) -> bool {
     is_listed(directory) && is_placeholder(&path(settings))

@@ -27,7 +27,8 @@ use super::rewrite::temporary;
 use super::writer::{Failure, Writer};
 use super::{Aof, Phase, single};
 use crate::persist::load::{at_start, size_at_start, succeed};
-use crate::persist::{ignored, keep, resume, save};
+use crate::persist::safety_copies::{BEFORE_RECOVERY, BEFORE_SKIP, OUTDATED};
+use crate::persist::{ignored, resume, save};
 use crate::process::{log, reason};
 
 fn cannot_open(error: io::Error) -> anyhow::Error {
@@ -85,7 +86,11 @@ impl Aof {
             verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)?;
             resume::after_aof(engine, &directory.path, &directory.manifest, &verdicts)
                 .map_err(cannot_open)?;
-            ignored::report(engine, &directory.path, &directory.manifest);
+            ignored::check_beside_aof(engine, &directory)?;
+            if engine.loading.skips_unloadable() && has_skipped(engine) {
+                replace_by_memory(engine, &mut directory, BEFORE_SKIP, now).map_err(cannot_open)?;
+                verdicts.clear();
+            }
         }
 
         let opened = open(&mut directory, verdicts, settings);
@@ -156,12 +161,18 @@ fn is_misconfiguration(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)
 }
 
+fn has_skipped(engine: &Engine) -> bool {
+    engine.replicas.stream_errors.load(Ordering::Relaxed) > 0
+}
+
 fn is_empty(directory: &Directory) -> bool {
     directory.manifest.files().next().is_none()
 }
 
 fn is_snapshot_newer(engine: &Engine, directory: &Directory) -> anyhow::Result<bool> {
-    let is_stale = is_empty(directory) || directory.is_outdated().map_err(cannot_open)?;
+    let is_stale = is_empty(directory)
+        || directory.is_outdated().map_err(cannot_open)?
+        || ignored::is_superseded(directory, &engine.settings()).map_err(cannot_open)?;
     Ok(is_stale && size_at_start(engine) > 0)
 }
 
@@ -192,7 +203,7 @@ fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
         if !is_history {
             log::warning(&format!(
                 "Not loading {}, because the manifest does not list it. An interrupted rewrite leaves \
-                 such a file. If data is missing, the manifest has lost a line.",
+                 such a file.",
                 path.display()
             ));
         }
@@ -212,7 +223,7 @@ fn recover(
     log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
     read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))?;
     resume::after_recovery(engine);
-    replace_by_memory(engine, directory, "before-recovery", now)
+    replace_by_memory(engine, directory, BEFORE_RECOVERY, now)
         .map_err(|error| anyhow!("Cannot save the recovered data: {}", reason(&error)))?;
     log::warning("Recovered. The AOF now ends at the recovery point");
     Ok(())
@@ -235,7 +246,7 @@ fn begin_with_snapshot(
     let file = settings.shown(&settings.dbfilename);
     log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
     at_start(engine, now(), now)?;
-    replace_by_memory(engine, directory, "outdated", now)
+    replace_by_memory(engine, directory, OUTDATED, now)
         .map_err(|error| anyhow!("Can't write the append-only file: {}", reason(&error)))
 }
 
@@ -251,15 +262,7 @@ fn replace_by_memory(
     let base = save::write_base(engine, settings, &temporary(settings), now(), || Ok(()));
     claim.end_rewrite(now().steady_ms.second(), base.is_ok());
     let base = base?;
-    if !is_empty(directory) {
-        let copy = directory.path.join(format!(
-            "{}.{label}.{}",
-            directory.stem,
-            now().unix_ms.as_millis()
-        ));
-        let copy = keep::whole_aof(&directory.manifest_path(), &directory.manifest, &copy)?;
-        log::warning(&format!("The original AOF files are kept in {}", settings.shown(&copy)));
-    }
+    directory.keep_all(engine, label)?;
     directory.replace_all(base)
 }
 
@@ -286,6 +289,7 @@ fn open(
         directory.commit(manifest)?;
     }
     directory.remove_history(settings);
+    directory.mark_active();
     Ok(writer)
 }
 

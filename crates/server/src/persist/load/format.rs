@@ -14,13 +14,6 @@ use ochre_types::module::{ModuleAux, Part};
 use super::foreign::check_definitions;
 use super::{MEMBERSHIP_FIELD, RdbError};
 
-/// Whether an RDB that begins with `start` has a version that may bring types which Ochre cannot load.
-pub(crate) fn may_have_foreign_types(start: &[u8]) -> bool {
-    // Ochre loads every type of Redis 8.8 and Valkey 9.1, but leaves out some of the later versions.
-    let is_complete = |version: u16| version <= 14 || version == 80;
-    RdbReader::new(start, ReadOptions::default()).is_ok_and(|it| !is_complete(it.version()))
-}
-
 /// Fails if an RDB, or the start of one, has an unknown type, membership or index definition, or a
 /// function library that does not load. Damage and an early end are left to the load.
 pub(crate) fn check_format(

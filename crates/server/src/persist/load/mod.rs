@@ -55,8 +55,8 @@ pub(crate) use self::aside::TempKeyspace;
 pub(crate) use self::destination::Destination;
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
-pub(crate) use self::format::{check_format, may_have_foreign_types};
-pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin};
+pub(crate) use self::format::check_format;
+pub(crate) use self::origin::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, Origin, SHARD_FIELD};
 pub(crate) use self::pace::{Interrupted, Pace};
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -102,6 +102,8 @@ pub(crate) struct LoadOptions<'a> {
     pub(crate) expired: Option<&'a Expired>,
     /// Policy for duplicate keys.
     pub(crate) duplicates: Duplicates,
+    /// Decode each value, and store none.
+    pub(crate) is_trial: bool,
 }
 
 impl LoadOptions<'_> {
@@ -114,6 +116,7 @@ impl LoadOptions<'_> {
             keep_expired: false,
             expired: None,
             duplicates: Duplicates::Refused,
+            is_trial: false,
         }
     }
 }
@@ -205,6 +208,17 @@ pub(crate) fn load_from<R: Read>(
     load_into(engine, read, options, None)
 }
 
+/// Fails if an RDB would not load. It keeps no key, so it needs little memory, and finds no duplicates.
+pub(crate) fn trial(
+    engine: &'static Engine,
+    read: impl Read,
+    now: Now,
+    size: u64,
+) -> Result<(), RdbError> {
+    let options = LoadOptions { is_trial: true, ..LoadOptions::standalone(now, Some(size)) };
+    load_into(engine, read, &options, Some(&TempKeyspace::new(0))).map(drop)
+}
+
 /// Loads an RDB into the live keyspace or a temporary one.
 pub(crate) fn load_into<R: Read>(
     engine: &'static Engine,
@@ -220,7 +234,7 @@ pub(crate) fn load_into<R: Read>(
         size: options.size,
     };
     let mut reader = RdbReader::new(read, read_options).map_err(RdbError::Format)?;
-    if !reader.is_known_version() {
+    if !reader.is_known_version() && !options.is_trial {
         log::warning(&format!(
             "RDB version {} is unknown. The file loads only if all its types are known.",
             reader.version()
@@ -298,7 +312,9 @@ where
         match piece {
             Piece::Record => {
                 batch.note(at, end);
-                pace.after_key()?;
+                if !options.is_trial {
+                    pace.after_key()?;
+                }
                 if batch.keys >= BATCH_KEYS || batch.bytes.len() >= BATCH_BYTES {
                     let db = batch.db;
                     pace.poll(|| decoder.keys.load(Ordering::Relaxed))?;
@@ -312,7 +328,9 @@ where
                 foreign::check_definitions(engine, &definitions, may_skip)
                     .map_err(RdbError::Definitions)?;
                 feeder.finish(batch)?;
-                succeed(engine, predecessor);
+                if !options.is_trial {
+                    succeed(engine, predecessor);
+                }
                 return Ok(definitions);
             }
             Piece::Item(Item::Select(index)) => {
@@ -342,6 +360,7 @@ where
             Piece::Item(Item::Aux { name, value }) if name.starts_with(AUX_PREFIX.as_bytes()) => {
                 definitions.push(format::definition(&name, &value));
             }
+            Piece::Item(_) if options.is_trial => {}
             Piece::Item(item) => {
                 if let Item::Aux { name, value } = &item
                     && let Some(named) = Predecessor::named_by(name, value)
@@ -456,6 +475,11 @@ impl Decoder<'_> {
     fn take(&self, batch: Batch) -> Result<(), RdbError> {
         let mut ready = Vec::with_capacity(batch.keys);
         let mut records = Records::new(&batch.bytes, self.family, &self.limits);
+        if self.options.is_trial {
+            while records.next_key().map_err(|error| locate(&batch, &records, error))?.is_some() {}
+            return Ok(());
+        }
+
         let mut expired = 0;
         while let Some(loaded) =
             records.next_key().map_err(|error| locate(&batch, &records, error))?

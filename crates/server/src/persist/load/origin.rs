@@ -17,6 +17,8 @@ pub(crate) const MEMBERSHIP_FIELD: &[u8] = b"ochre-membership";
 /// The aux field of a snapshot whose data did not come from Redis or Valkey. It comes after the
 /// version field, and overrides it.
 pub(crate) const NATIVE_FIELD: &[u8] = b"ochre-native";
+/// The name of the aux field with the ID of a cluster node's shard.
+pub(crate) const SHARD_FIELD: &[u8] = b"ochre-shard";
 
 /// Replication metadata of an RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub(crate) struct Origin {
     pub(crate) db: u16,
     /// The slots that the writer was moving key by key.
     pub(crate) open_slots: Vec<SetSlot>,
+    /// The writer's shard, if it was a node of a cluster.
+    pub(crate) shard: Option<String>,
 }
 
 impl Origin {
@@ -71,6 +75,7 @@ impl Origin {
                 b"repl-offset" => origin.offset = text.parse().ok(),
                 b"repl-stream-db" => origin.db = text.parse().unwrap_or(0),
                 b"aof-base" => origin.is_no_base = text == "0",
+                SHARD_FIELD => origin.shard = Some(text.into_owned()),
                 LINEAGE_FIELD => origin.lineage = Lineage::parse(&text),
                 MEMBERSHIP_FIELD => origin.membership = Membership::parse(&text),
                 OPEN_SLOTS_FIELD => match decode_open_slots(&text) {

@@ -18,6 +18,7 @@ pub(crate) mod nodes;
 mod observers;
 mod own;
 mod replicas;
+mod restored;
 mod router;
 mod routing;
 mod scan;

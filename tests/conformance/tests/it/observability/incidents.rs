@@ -128,7 +128,7 @@ fn warns_of_snapshot(dir: &TempDir) -> bool {
 fn a_restored_snapshot_of_another_server_is_a_finding_beside_an_aof() {
     let [source, dir] = ["source", "restored"].map(TempDir::new);
     run(&source, &[], &["SET k v", "SAVE"]);
-    run(&dir, AOF, &[]);
+    run(&dir, AOF, &["SET other v"]);
     std::fs::rename(source.join("dump.rdb"), dir.join("dump.rdb")).unwrap();
     assert!(warns_of_snapshot(&dir));
 

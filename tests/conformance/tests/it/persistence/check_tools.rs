@@ -83,7 +83,8 @@ fn the_program_name_selects_the_checker() {
     let (code, text) = run(&aof, &["--fix", manifest], "y\n");
     assert!(code == 0 && text.contains("Successfully truncated AOF"), "{text}");
     assert_eq!(run(&aof, &[manifest], "").0, 0);
-    // Only the truncated tail is lost.
+    // Only the truncated tail is lost. A snapshot that has it would stop the start.
+    std::fs::remove_file(dump).unwrap();
     let dir = server.dir().to_str().unwrap();
     let again = Server::ochre(&["--dir", dir, "--appendonly", "yes"]);
     let mut client = again.client();

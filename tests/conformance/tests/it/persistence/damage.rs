@@ -120,12 +120,13 @@ fn bytes_truncated_from_the_aof_are_kept_and_reported_each_time() {
 }
 
 #[test]
-fn files_whose_manifest_is_missing_are_kept() {
+fn the_files_of_an_unfinished_first_rewrite_are_kept() {
     let dir = written(&[]);
     let path = |name| dir.join(format!("appendonlydir/appendonly.aof.1.{name}"));
     let before = ["base.rdb", "incr.aof"].map(|name| fs::read(path(name)).unwrap());
     for _ in 0..2 {
         fs::remove_file(dir.join(MANIFEST)).unwrap();
+        fs::write(dir.join("appendonlydir/appendonly.aof.inactive"), "").unwrap();
         dir.server(AOF).client().line("SET other 1");
     }
     assert!(["base.unlisted", "incr.unlisted"].map(|name| fs::read(path(name)).unwrap()) == before);

@@ -119,7 +119,9 @@ fn failed_attempts_leave_no_files() {
     fail(&trial.disk, |call| is_sync(call) && call.path.to_string_lossy().contains("manifest"));
     trial.run("SET a 1").finish("CONFIG SET appendonly yes").finish("CONFIG SET appendonly no");
     assert_eq!(trial.client().info("persistence", "aof_last_bgrewrite_status"), "err");
-    assert_eq!(trial.disk.image().files().count(), 0);
+    let image = trial.disk.image();
+    let extensions = Vec::from_iter(image.files().filter_map(|(path, _)| path.extension()));
+    assert_eq!(extensions, ["inactive", "lock"]);
 }
 
 /// Each call of the workload fails in turn, whatever its kind. The power then fails too.

@@ -425,7 +425,10 @@ fn a_start_removes_only_the_temporary_files_of_killed_servers() {
     killed.kill();
 
     // A running server writes one file, and is about to rename another.
-    let create = || ochre_disk::Temporary::create(&dir.join("temp-received.rdb")).unwrap();
+    let create = || {
+        ochre_disk::Temporary::create(&dir.join("temp-received.rdb"), ochre_disk::Mode::UMASK)
+            .unwrap()
+    };
     let written = create();
     let finished = create().finish().unwrap();
 

@@ -6,6 +6,7 @@ mod back_pressure;
 mod diskless;
 pub(crate) mod false_primary;
 mod group;
+mod lacking;
 mod link_cuts;
 mod parallel;
 mod pressure;

@@ -340,7 +340,7 @@ fn a_replay_with_a_failed_command_allows_no_partial_synchronization() {
     primary.write("moved", 1);
     assert_eq!(primary.server.client().integer("MOVE moved 5"), 1);
     primary.write("other", 1);
-    primary.options.extend(["--databases".into(), "2".into()]);
+    primary.options.extend(["--databases", "2", "--skip-unloadable"].map(String::from));
     primary.restart();
     await_keys(&replica, 2);
 }

@@ -176,9 +176,9 @@ fn a_directory_that_was_just_copied_is_durable_before_the_first_write() {
     let machine = Machine::new(ALWAYS);
     let disk = TestDisk::new(machine.empty_image());
     let dir = machine.dir.join("appendonlydir");
-    disk.create_directory(&dir).unwrap();
+    disk.create_directory(&dir, ochre_disk::Mode::UMASK).unwrap();
     for (path, bytes) in files_of_redis(&dir) {
-        disk.open(&path, Access::Append).unwrap().write(&bytes).unwrap();
+        disk.open(&path, Access::Append(ochre_disk::Mode::UMASK)).unwrap().write(&bytes).unwrap();
     }
     Trial::on(disk.image(), machine, data).run("SET a 1").confirmed().cut_now("after a write");
 }
