@@ -97,6 +97,15 @@ pub fn text(file: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(lines(file)?.join(&b'\n'))
 }
 
+/// The likely cause of an error in a line, if it has a blank that separates no words. An editor shows it
+/// like any other.
+pub fn hidden_cause(line: &[u8]) -> Option<&'static str> {
+    let is_odd = |it: char| it.is_whitespace() && !it.is_ascii();
+    String::from_utf8_lossy(line).contains(is_odd).then_some(
+        "The line has a no-break or full-width space, as from a web page. Type a plain one instead",
+    )
+}
+
 /// The passwords of a file that has one on each line: at least one, and each only once.
 ///
 /// A line that was hardly meant as a password is an error, because either guess could let a stranger in.

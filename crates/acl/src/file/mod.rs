@@ -52,6 +52,8 @@ enum Problem {
     /// This rule names an unknown command or category.
     UnknownName(String),
     Rule(RuleError),
+    /// The likely cause of the line's other problems.
+    Cause(&'static str),
 }
 
 impl std::fmt::Display for FileError {
@@ -84,6 +86,7 @@ impl std::fmt::Display for FileError {
                     RuleError::Unknown
                 )?,
                 Problem::Rule(error) => write!(f, "{path}:{line}: {error}. ")?,
+                Problem::Cause(cause) => write!(f, "{path}:{line}: {cause}. ")?,
             }
         }
         Ok(())
@@ -287,7 +290,10 @@ impl Users {
             users.put(user);
         }
 
-        if !problems.is_empty() {
+        if let Some(&(number, _)) = problems.first() {
+            let line = text.split(|byte| *byte == b'\n').nth(number - 1);
+            let cause = line.and_then(ochre_base::typed::hidden_cause);
+            problems.extend(cause.map(|cause| (number, Problem::Cause(cause))));
             return Err(FileError { path: path.to_owned(), problems });
         }
 

@@ -86,7 +86,8 @@ impl fmt::Display for LoadError {
             write!(f, " of '{}'", file.display())?;
         }
         let text = without_secrets(&self.text);
-        write!(f, "\n>>> '{text}'\n{}", self.message)
+        write!(f, "\n>>> '{text}'\n{}", self.message)?;
+        ochre_base::typed::hidden_cause(&self.text).map_or(Ok(()), |cause| write!(f, "\n{cause}"))
     }
 }
 

@@ -324,7 +324,8 @@ fn certified_key(
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, PemError> {
-    fs::read(path).map_err(PemError::Io)
+    // A byte order mark would hide the file's first section.
+    Ok(ochre_base::typed::without_mark(&fs::read(path).map_err(PemError::Io)?).to_vec())
 }
 
 /// Parses all certificates in a PEM file. Fails if there are none.

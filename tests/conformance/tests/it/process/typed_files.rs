@@ -81,6 +81,14 @@ fn utf16_and_cr_line_ends_stop_the_start_with_their_cause() {
 }
 
 #[test]
+fn a_no_break_space_is_named_as_the_cause() {
+    for (args, text) in &KINDS[..5] {
+        let output = refusal(args, text.replacen(' ', "\u{a0}", 1).as_bytes());
+        assert!(output.contains("no-break or full-width space"), "{output}");
+    }
+}
+
+#[test]
 fn a_comment_or_a_stray_byte_never_becomes_a_password() {
     let args = ["--requirepass-file", "file"];
     for (file, cause) in [

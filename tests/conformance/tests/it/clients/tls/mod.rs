@@ -558,6 +558,18 @@ fn commands_run_after_their_client_has_gone() {
 }
 
 #[test]
+fn a_byte_order_mark_hides_no_certificate() {
+    let setup = Setup::new("marked");
+    for name in ["ca.crt", "server.crt", "server.key"] {
+        let path = setup.dir().join(name);
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, format!("\u{feff}{text}")).unwrap();
+    }
+    let server = setup.server(&[]);
+    setup.client(&server, Some(&setup.issue("client"))).talk(b"PING\r\n", b"+PONG\r\n");
+}
+
+#[test]
 fn the_intermediates_among_the_authorities_complete_the_chain() {
     let setup = Setup::new("chain");
     setup.write(&setup.issue_indirectly("server"));
