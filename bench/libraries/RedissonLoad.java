@@ -1,4 +1,4 @@
-// Calls Redisson's objects from eight threads, for `ochre-bench worst`.
+// Calls Redisson's objects from eight threads, for `ochre-bench speed`.
 // Reads lines of "PORT WORKLOAD CALLS", and prints a line after each.
 
 import java.util.ArrayList;

@@ -1,4 +1,4 @@
-// Adds BullMQ jobs from eight producers, and lets four workers finish them, for `ochre-bench worst`.
+// Adds BullMQ jobs from eight producers, and lets four workers finish them, for `ochre-bench speed`.
 // Reads lines of "PORT WORKLOAD CALLS", and prints a line after each.
 import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";

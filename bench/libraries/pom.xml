@@ -1,4 +1,4 @@
-<!-- The libraries of RedissonLoad.java. `ochre-bench worst` asks Maven for their class path. -->
+<!-- The libraries of RedissonLoad.java. `ochre-bench speed` asks Maven for their class path. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ochre</groupId>

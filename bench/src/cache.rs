@@ -57,7 +57,6 @@ fn compare_traces(options: &Options, redis: &Program, data: &Path) -> Result<()>
     let names = ["Ochre, adaptive", "Ochre, LRU", "Redis 8.8, LRU", "Valkey, LRU"];
     let programs = [&options.ochre, &options.ochre, redis, &options.peer];
     let mut table = Table::new(&[&["Trace", "maxmemory"][..], &names, &["Predicted"]].concat());
-    table.has_own_load = true;
     let mut panels = Vec::new();
 
     for (name, middle) in TRACES.into_iter().filter(|(name, _)| options.wants(name)) {
@@ -235,7 +234,6 @@ fn compare_values(options: &Options, redis: &Program, data: &Path) -> Result<()>
         "skewed load",
         "the same, 16 at once",
     ]);
-    table.has_own_load = true;
     let mut bars = Vec::new();
 
     for (kind, is_hash) in [("strings", false), ("hashes", true)] {

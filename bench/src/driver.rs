@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail};
 use ochre_testkit::Server;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 /// Number of benchmark client connections.
 const CLIENTS: &str = "50";
@@ -20,8 +19,6 @@ pub(crate) struct Regime {
     pub(crate) name: &'static str,
     /// Requests in flight on each connection.
     pub(crate) pipeline: u32,
-    /// CPUs of the server, as taskset's list.
-    pub(crate) server_cpus: &'static str,
     /// CPUs of the client.
     pub(crate) client_cpus: &'static str,
 }
@@ -33,8 +30,6 @@ pub(crate) struct Run {
     pub(crate) rps: f64,
     /// Server CPU time per request, in microseconds.
     pub(crate) cpu_us: f64,
-    /// Average number of CPUs used by unrelated processes.
-    pub(crate) ext: f64,
 }
 
 /// The server under test and its benchmark client.
@@ -79,9 +74,6 @@ pub(crate) fn run_at(
         server.client().cmd(command);
     }
     let cpu = machine::cpu_ns(server.pid())?;
-    let busy = machine::busy_ns()?;
-    let children = machine::children_ns()?;
-    let start = Instant::now();
     let output = Command::new("taskset")
         .args(["-c", regime.client_cpus])
         .arg(client)
@@ -92,18 +84,14 @@ pub(crate) fn run_at(
         .stdin(Stdio::null())
         .output()
         .context("cannot run the benchmark client behind taskset")?;
-    let took = start.elapsed().as_nanos() as f64;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() || text.contains("ERR") {
         bail!("{}: {text}{}", workload.name, String::from_utf8_lossy(&output.stderr));
     }
     let cpu = machine::cpu_ns(server.pid())? - cpu;
-    let busy = machine::busy_ns()?.saturating_sub(busy);
-    let own = cpu + machine::children_ns()?.saturating_sub(children);
     Ok(Run {
         rps: requests_per_second(&text).with_context(|| format!("no rate in {text:?}"))?,
         cpu_us: cpu as f64 / 1000.0 / requests as f64,
-        ext: busy.saturating_sub(own) as f64 / took,
     })
 }
 

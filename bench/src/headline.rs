@@ -11,7 +11,7 @@ use ochre_testkit::{Program, Server};
 use crate::driver::{self, Regime};
 use crate::options::Options;
 use crate::report::{self, Table};
-use crate::stats::median;
+use crate::stats::{median, take_turns};
 use crate::workload::{self, Data, WORKLOADS};
 use crate::{persistence, slow};
 
@@ -41,27 +41,18 @@ const NOTES: &str = "Medians of the rounds, with the lowest and the highest. The
 /// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Headline\n");
-    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
-    let programs = [&options.ochre, &Program::At(redis), &options.peer];
-    let mut rounds = [const { Vec::new() }; SERVERS.len()];
-    let mut notes = format!("{NOTES}\nThe rounds, in the order of the rows:\n\n");
-    for _ in 0..options.pairs {
-        for (at, program) in programs.into_iter().enumerate() {
-            let figures = measure(options, program)?;
-            writeln!(notes, "- {}: {figures:.0?}", SERVERS[at])?;
-            rounds[at].push(figures);
-        }
-    }
+    let programs = options.contestants()?;
+    let rounds = take_turns(options.pairs, programs.len(), |at| measure(options, &programs[at]))?;
 
     let mut table = Table::new(&[&[""][..], &SERVERS].concat());
     let rows: [[f64; 3]; 6] = std::array::from_fn(|figure| {
         let (name, unit) = FIGURES[figure];
-        let values = rounds.each_ref().map(|all| Vec::from_iter(all.iter().map(|it| it[figure])));
+        let values = [0, 1, 2].map(|at| Vec::from_iter(rounds[at].iter().map(|it| it[figure])));
         let cells = values.each_ref().map(|values| with_range(values, unit));
         table.row(&[&[name.to_owned()][..], &cells].concat());
         values.map(|values| median(&values))
     });
-    report::write(options, "headline", "Headline", &table, &notes, &chart(&rows)?)
+    report::write(options, "headline", "Headline", &table, NOTES, &chart(&rows)?)
 }
 
 /// One round of one server, in the order of [`FIGURES`].
@@ -79,7 +70,7 @@ fn measure(options: &Options, program: &Program) -> Result<[f64; 6]> {
 
 fn rate(options: &Options, server: &Server, name: &str, pipeline: u32) -> Result<f64> {
     let workload = WORKLOADS.iter().find(|it| it.name == name).context("no such workload")?;
-    let regime = Regime { name: "shared", pipeline, server_cpus: "", client_cpus: "0-1023" };
+    let regime = Regime { name: "shared", pipeline, client_cpus: "0-1023" };
     let requests = driver::requests_for(&options.client, server, workload, &regime, SECONDS)?;
     Ok(driver::run(&options.client, server, workload, &regime, requests)?.rps)
 }

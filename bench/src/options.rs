@@ -7,59 +7,40 @@ use ochre_testkit::server::{in_path, peer_binary};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const USAGE: &str = "usage: ochre-bench [speed] [rates] [scale] [memory] \
-    [persistence] [failover] [sync] [slow] [cluster] [modules] [indexing] [worst] [headline] [twin] [train] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--from SEED] [--count N] [--results DIR]";
+const USAGE: &str = "usage: ochre-bench [headline] [speed] [failover] [memory] [cache] [persistence] [slow] [modules] \
+    [indexing] [train] [--only NAME,NAME] [--pairs N] [--seconds S] [--ochre PATH] [--peer PATH] [--client PATH] \
+    [--results DIR] [--page FILE]";
 
 /// One part of the benchmark.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Part {
-    Speed,
-    Rates,
-    Scale,
-    Memory,
-    Cache,
-    Persistence,
-    Failover,
-    Sync,
-    Slow,
-    Cluster,
-    Modules,
-    Indexing,
-    Worst,
-    Headline,
-    Twin,
-    Train,
-}
+type Part = fn(&Options) -> Result<()>;
 
-/// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 16] = [
-    ("speed", Part::Speed),
-    ("rates", Part::Rates),
-    ("scale", Part::Scale),
-    ("memory", Part::Memory),
-    ("cache", Part::Cache),
-    ("persistence", Part::Persistence),
-    ("failover", Part::Failover),
-    ("sync", Part::Sync),
-    ("slow", Part::Slow),
-    ("cluster", Part::Cluster),
-    ("modules", Part::Modules),
-    ("indexing", Part::Indexing),
-    ("worst", Part::Worst),
-    ("headline", Part::Headline),
-    ("twin", Part::Twin),
-    ("train", Part::Train),
+/// The parts that measure, by their names on the command line. They all run if none is named.
+const PARTS: [(&str, Part); 9] = [
+    ("headline", crate::headline::run),
+    ("speed", crate::speed::run),
+    ("failover", crate::failover::run),
+    ("memory", crate::memory::run),
+    ("cache", crate::cache::run),
+    ("persistence", crate::persistence::run),
+    ("slow", crate::slow::run),
+    ("modules", crate::modules::run),
+    ("indexing", crate::indexing::run),
 ];
+
+const TRAIN: (&str, Part) = ("train", crate::train::run);
+
+/// The names of [`Options::contestants`].
+pub(crate) const CONTESTANTS: [&str; 3] = ["Ochre", "Redis 8.8", "Valkey"];
 
 /// All settings of a run.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) parts: Vec<Part>,
+    /// The arguments that decide what is measured, without those that name files.
+    pub(crate) words: Vec<String>,
     pub(crate) ochre: Program,
     /// The path of Ochre's binary.
     pub(crate) ochre_path: PathBuf,
-    /// The bare loop, which is a mode of this program.
-    pub(crate) floor: Program,
     pub(crate) peer: Program,
     /// The valkey-benchmark of Valkey 9, because earlier clients cannot send a sequence of commands.
     pub(crate) client: PathBuf,
@@ -69,13 +50,10 @@ pub(crate) struct Options {
     pub(crate) seconds: f64,
     /// Names of the workloads or shapes to run; all when empty.
     pub(crate) only: Vec<String>,
-    /// Whether to also measure the bare event loop as a baseline.
-    pub(crate) has_floor: bool,
-    /// The first seed of `twin`.
-    pub(crate) first_seed: u64,
-    /// The number of its seeds.
-    pub(crate) seed_count: usize,
+    /// The directory for all tables and charts.
     pub(crate) results: PathBuf,
+    /// The page whose tables a run updates.
+    pub(crate) page: PathBuf,
 }
 
 impl Options {
@@ -86,46 +64,45 @@ impl Options {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut options = Options {
             parts: Vec::new(),
+            words: Vec::new(),
             ochre: Program::Ochre,
             ochre_path: PathBuf::new(),
-            floor: Program::BareLoop(std::env::current_exe()?),
             peer: Program::Valkey9,
             client: PathBuf::new(),
             pairs: 10,
             seconds: 1.0,
             only: Vec::new(),
-            has_floor: true,
-            first_seed: 0,
-            seed_count: 200,
-            results: root.join("results"),
+            results: root.join("../target/bench"),
+            page: root.join("../docs/performance.md"),
         };
         let mut args = lexopt::Parser::from_env();
         while let Some(arg) = args.next()? {
             match arg {
                 Value(name) => {
-                    let known = PARTS.iter().find(|(known, _)| name == *known);
-                    options.parts.push(known.with_context(|| USAGE)?.1);
+                    let known = PARTS.into_iter().chain([TRAIN]).find(|(known, _)| name == *known);
+                    let (name, part) = known.context(USAGE)?;
+                    options.words.push(name.to_owned());
+                    options.parts.push(part);
                 }
                 Long("peer") => peer = Some(PathBuf::from(args.value()?)),
                 Long("client") => client = Some(PathBuf::from(args.value()?)),
                 Long("ochre") => ochre = Some(PathBuf::from(args.value()?)),
-                Long("pairs") => options.pairs = args.value()?.parse()?,
-                Long("seconds") => options.seconds = args.value()?.parse()?,
+                Long("pairs") => options.pairs = options.noted("--pairs", &mut args)?.parse()?,
+                Long("seconds") => {
+                    options.seconds = options.noted("--seconds", &mut args)?.parse()?
+                }
                 Long("only") => {
-                    let names = args.value()?.string()?;
+                    let names = options.noted("--only", &mut args)?;
                     options.only = names.split(',').map(str::to_owned).collect();
                 }
-                Long("no-floor") => options.has_floor = false,
-                Long("from") => options.first_seed = args.value()?.parse()?,
-                Long("count") => options.seed_count = args.value()?.parse()?,
+                Long("page") => options.page = PathBuf::from(args.value()?),
                 Long("results") => options.results = PathBuf::from(args.value()?),
                 Short('h') | Long("help") => bail!("{USAGE}"),
                 other => bail!("{}\n{USAGE}", other.unexpected()),
             }
         }
         if options.parts.is_empty() {
-            let all = PARTS.iter().map(|(_, part)| *part);
-            options.parts = all.filter(|part| *part != Part::Train).collect();
+            options.parts = PARTS.map(|(_, part)| part).into();
         }
         let ochre = match ochre {
             Some(path) => path,
@@ -138,7 +115,7 @@ impl Options {
             None => peer_binary("valkey-server")
                 .or_else(|| in_path("redis-server"))
                 // The training starts no peer.
-                .or_else(|| (options.parts == [Part::Train]).then(PathBuf::new))
+                .or_else(|| options.words.iter().any(|it| it == TRAIN.0).then(PathBuf::new))
                 .context("no peer: install redis-server, or give --peer")?,
         });
         options.client = match client {
@@ -148,6 +125,20 @@ impl Options {
                 .context("no valkey-benchmark: run `cargo xtask install`, or give --client")?,
         };
         Ok(options)
+    }
+
+    /// Reads the value of an option, and adds both to the command that the reports name.
+    fn noted(&mut self, option: &str, args: &mut lexopt::Parser) -> Result<String> {
+        let value = args.value()?.string()?;
+        self.words.push(format!("{option} {value}"));
+        Ok(value)
+    }
+
+    /// Ochre, Redis 8.8 and the peer.
+    pub(crate) fn contestants(&self) -> Result<[Program; 3]> {
+        let redis =
+            Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
+        Ok([self.ochre.clone(), Program::At(redis), self.peer.clone()])
     }
 
     /// Whether a workload or shape is asked for.

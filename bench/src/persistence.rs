@@ -38,8 +38,7 @@ const NOTES: &str = "5,000,000 keys of 16 bytes with values of 32; one event loo
     most resident memory meanwhile above that before; of the peer, what its child copied (`rdb_last_cow_size`). Writes: requests/s during the save by those \
     before. Sync: from REPLICAOF to `master_link_status:up`, no delay, nothing written meanwhile. Log: CPU time \
     of a SET at P=16 with `appendonly yes` and `appendfsync everysec`, less that without; and requests/s with \
-    `always`, 50 clients at P=1. Target: of A/B; where the issue bounds A itself (memory 15 %, the log 0.25 us) by what \
-    the peer took when that was written. Of the writes it wants 85 % kept by A.\n";
+    `always`, 50 clients at P=1. A is Ochre, and B the peer. Target: of A/B.\n";
 
 const SETS: Workload = Workload {
     name: "SET",
@@ -278,12 +277,14 @@ fn sync(program: &Program, primary: &Server, options: &[&str]) -> Result<f64> {
     Ok(took)
 }
 
-const P16: Regime = Regime { name: "P=16", pipeline: 16, server_cpus: "0", client_cpus: "1" };
-const P1: Regime = Regime { name: "P=1", pipeline: 1, server_cpus: "0,1", client_cpus: "0,1" };
+/// The CPU of a server under [`P16`].
+const SERVER_CPU: &str = "0";
+const P16: Regime = Regime { name: "P=16", pipeline: 16, client_cpus: "1" };
+const P1: Regime = Regime { name: "P=1", pipeline: 1, client_cpus: "0,1" };
 
 /// Microseconds of CPU time that the log adds to a write.
 fn log_us(options: &Options, program: &Program) -> Result<f64> {
-    let pinned = ["taskset", "-c", P16.server_cpus];
+    let pinned = ["taskset", "-c", SERVER_CPU];
     let start = |log: &str| {
         let words =
             ["--io-threads", "1", "--appendonly", log, "--auto-aof-rewrite-percentage", "0"];

@@ -5,26 +5,32 @@
 //! of the ratios is the result, its quartiles the uncertainty, and the ratio of the medians a
 //! check: when the two differ by more than [`AGREEMENT`], the series is marked as unreliable.
 
+pub(crate) use ochre_twin::measure::quantile;
+
 /// Maximum difference between the median of ratios and the ratio of medians.
 const AGREEMENT: f64 = 0.05;
 
 /// A pair whose ratio is further than this factor from the median was disturbed, and is omitted.
 const SPREAD_MAX: f64 = 2.0;
 
-/// A quantile by linear interpolation; 0 for an empty list.
-pub(crate) fn quantile(values: &[f64], q: f64) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let Some(last) = sorted.len().checked_sub(1) else { return 0.0 };
-    let at = q * last as f64;
-    let low = sorted[at.floor() as usize];
-    let high = sorted[at.ceil() as usize];
-    low + (high - low) * at.fract()
-}
-
 /// The median.
 pub(crate) fn median(values: &[f64]) -> f64 {
     quantile(values, 0.5)
+}
+
+/// Measures `count` contestants in `rounds` rounds, each of which another one begins. Returns the runs of each.
+pub(crate) fn take_turns<T>(
+    rounds: usize,
+    count: usize,
+    mut measure: impl FnMut(usize) -> anyhow::Result<T>,
+) -> anyhow::Result<Vec<Vec<T>>> {
+    let mut runs = Vec::from_iter((0..count).map(|_| Vec::new()));
+    for round in 0..rounds {
+        for at in (0..count).map(|turn| (round + turn) % count) {
+            runs[at].push(measure(at)?);
+        }
+    }
+    Ok(runs)
 }
 
 /// The summary of a series of pairs.
@@ -36,10 +42,6 @@ pub(crate) struct Ratio {
     pub(crate) quartiles: (f64, f64),
     /// Ochre's median divided by the peer's median.
     pub(crate) of_medians: f64,
-    /// Number of pairs included.
-    pub(crate) pairs: usize,
-    /// Number of pairs discarded as outliers.
-    pub(crate) discarded: usize,
 }
 
 impl Ratio {
@@ -60,8 +62,6 @@ impl Ratio {
             median: median(&ratios),
             quartiles: (quantile(&ratios, 0.25), quantile(&ratios, 0.75)),
             of_medians: median(&ours) / median(&theirs),
-            pairs: kept.len(),
-            discarded: pairs.len() - kept.len(),
         }
     }
 
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_disturbed_pair_is_left_out_and_disagreement_is_marked() {
         let ratio = Ratio::of(&[(7.0, 10.0), (7.2, 10.0), (6.8, 10.0), (40.0, 10.0)]);
-        assert_eq!((ratio.pairs, ratio.discarded), (3, 1));
+        assert!(ratio.quartiles.1 < 0.72);
         assert!((ratio.median - 0.7).abs() < 1e-9 && ratio.agrees());
         // The host slowed down in half of the pairs: each ratio holds, absolute medians do not.
         let ratio =

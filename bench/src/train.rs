@@ -10,24 +10,22 @@ use ochre_testkit::{Server, free_port};
 
 use crate::driver::{self, Regime, Target};
 use crate::options::Options;
+use crate::speed;
 use crate::workload::{self, Data, WORKLOADS, Workload};
-use crate::{rates, scale, twin, worst};
 
 /// The seeds of `twin` that are trained on. Measurements use lower ones, so they judge other jobs.
 const SEEDS: std::ops::Range<u64> = 1_000_000..1_000_060;
 
-const SINGLE: Regime = Regime { name: "P=1", pipeline: 1, server_cpus: "0,1", client_cpus: "0,1" };
+const SINGLE: Regime = Regime { name: "P=1", pipeline: 1, client_cpus: "0,1" };
 const PIPED: Regime = Regime { name: "P=16", pipeline: 16, ..SINGLE };
 
 /// Runs all loads on `options.ochre`.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Training\n");
     group(options)?;
-    twin::train(options, SEEDS)?;
-    rates::train(options)?;
+    ochre_twin::train(&options.ochre, SEEDS)?;
     basic_types(options)?;
-    worst::train(options)?;
-    scale::train(options)
+    speed::train(options)
 }
 
 /// Runs a workload for `--seconds`.

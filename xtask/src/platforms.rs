@@ -39,7 +39,10 @@ pub(crate) fn cross(target: &str, words: &str) -> Command {
 
 /// Type-checks all crates and their tests for macOS, except the benchmarks, which measure Linux.
 pub(crate) fn check_macos() -> Result<()> {
-    let mut check = cross(MACOS, "check --workspace --exclude ochre-bench --all-targets --quiet");
+    let mut check = cross(
+        MACOS,
+        "check --workspace --exclude ochre-bench --exclude ochre-twin --all-targets --quiet",
+    );
     check.args(C_LIBRARIES.map(|name| format!("--config=target.{MACOS}.{name}.rustc-cfg=[]")));
     succeed(&mut check)
 }

@@ -31,8 +31,7 @@ const MILLION: u64 = 1_000_000;
 
 const NOTES: &str = "Bytes a unit, as the difference from the empty server after at least 12 s: \
     `used_memory` of INFO, and resident bytes without mapped files. `hashes-5x100-300` are \
-    hashes of 5 elements of 100 to 300 bytes; `-grown` ones got them one by one. \
-    Target: the aim for A/B.\n";
+    hashes of 5 elements of 100 to 300 bytes; `-grown` ones got them one by one. A is Ochre, and B the peer.\n";
 
 /// Servers with little data: a shape, and its number of keys.
 const SMALL: [(Collection, u64); 4] = [
@@ -178,7 +177,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 fn compare(options: &Options, cases: &[Case]) -> Result<()> {
     let mut table = Table::new(&[
-        "Shape", "Units", "A used", "B used", "Used A/B", "A RSS", "B RSS", "RSS A/B", "Target",
+        "Shape", "Units", "A used", "B used", "Used A/B", "A RSS", "B RSS", "RSS A/B",
     ]);
     let mut bars = Vec::new();
     for cases in cases.chunks(TOGETHER) {
@@ -194,7 +193,6 @@ fn compare(options: &Options, cases: &[Case]) -> Result<()> {
             for (a, b) in [(ours.used, theirs.used), (ours.rss, theirs.rss)] {
                 row.extend([format!("{a:.1}"), format!("{b:.1}"), format!("{:.2}", a / b)]);
             }
-            row.push(format!("{:.2}", case.target));
             table.row(&row);
             let label = case.name.clone();
             let value = ours.rss / theirs.rss;

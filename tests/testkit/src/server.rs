@@ -53,8 +53,6 @@ pub enum Program {
     Redis(&'static str),
     /// Any other server binary, by path.
     At(PathBuf),
-    /// The benchmarks' bare loop (`--ok`), by the path of `ochre-bench`; it takes no other options.
-    BareLoop(PathBuf),
 }
 
 impl Program {
@@ -67,7 +65,7 @@ impl Program {
             Program::Valkey9 => peer_binary("valkey-server"),
             Program::Redis8 => peer_binary("redis8-server"),
             Program::Redis(name) => peer_binary(&format!("{name}-server")),
-            Program::At(path) | Program::BareLoop(path) => path.is_file().then(|| path.clone()),
+            Program::At(path) => path.is_file().then(|| path.clone()),
         };
         std::path::absolute(path?).ok()
     }
@@ -92,7 +90,7 @@ impl Program {
             Program::Valkey9 => "valkey9".into(),
             Program::Redis8 => "redis8".into(),
             Program::Redis(name) => (*name).into(),
-            Program::At(path) | Program::BareLoop(path) => {
+            Program::At(path) => {
                 path.file_name().unwrap_or_default().to_string_lossy().into_owned()
             }
         }
@@ -218,36 +216,30 @@ impl Server {
         let mut command = Command::new(words.next().unwrap_or(binary));
         command.args(words);
         let number = port.to_string();
-        let mut access = Access::default();
-        if matches!(program, Program::BareLoop(_)) {
-            command.args(["--ok", "--port", &number]);
-        } else {
-            let file = options.first().filter(|option| !option.starts_with('-'));
-            match file {
-                None => command.args(["--bind", "127.0.0.1", "--save", ""]),
-                Some(file) => {
-                    command.args([file, "--daemonize", "no", "--logfile", "", "--pidfile", "pid"])
-                }
-            };
-            command.args(["--port", &number, "--dir"]).arg(&dir);
-            if file.is_none() && !matches!(program, Program::At(_)) {
-                // Setting the process title doubles Ochre's startup time.
-                command.args(["--set-proc-title", "no"]);
+        let file = options.first().filter(|option| !option.starts_with('-'));
+        match file {
+            None => command.args(["--bind", "127.0.0.1", "--save", ""]),
+            Some(file) => {
+                command.args([file, "--daemonize", "no", "--logfile", "", "--pidfile", "pid"])
             }
-            if matches!(program, Program::Ochre) && options.contains(&"--io-threads") {
-                // A test that asks for several event loops must get them at its light load.
-                command.args(["--io-threads-always-active", "yes"]);
-            }
-            let others = &options[usize::from(file.is_some())..];
-            command.args(others.iter().map(|word| word.replace("{port}", &number)));
-            let guard;
-            (access, guard) = match program {
-                // Servers given by path, as in benchmarks, get no password.
-                Program::At(_) => (Access::default(), &[][..]),
-                _ => access::of(options),
-            };
-            command.args(guard);
+        };
+        command.args(["--port", &number, "--dir"]).arg(&dir);
+        if file.is_none() && !matches!(program, Program::At(_)) {
+            // Setting the process title doubles Ochre's startup time.
+            command.args(["--set-proc-title", "no"]);
         }
+        if matches!(program, Program::Ochre) && options.contains(&"--io-threads") {
+            // A test that asks for several event loops must get them at its light load.
+            command.args(["--io-threads-always-active", "yes"]);
+        }
+        let others = &options[usize::from(file.is_some())..];
+        command.args(others.iter().map(|word| word.replace("{port}", &number)));
+        let (access, guard) = match program {
+            // Servers given by path, as in benchmarks, get no password.
+            Program::At(_) => (Access::default(), &[][..]),
+            _ => access::of(options),
+        };
+        command.args(guard);
         access::note(port, Access { owner: Some(dir.clone()), ..access });
         let child =
             Child::spawn(command.current_dir(&dir), log).map_err(|e| text("cannot run it", e))?;
@@ -256,8 +248,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Waits for any reply to PING, including an authentication error or the OK of
-    /// `ochre-bench --ok`.
+    /// Waits for any reply to PING, including an authentication error.
     fn await_answer(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + TIMEOUT;
         loop {

@@ -100,10 +100,11 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("kit", &["server"]),
-    ("cli", &["os", "base", "net", "resp", "search"]),
+    ("cli", &["os", "base", "net", "resp", "acl", "command", "config", "search"]),
     ("benchmark", &["base", "cli", "net", "resp"]),
     ("testkit", &["os", "base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),
+    ("twin", &["os", "base", "net", "testkit"]),
     ("workspace-hack", &[]),
 ];
 

@@ -2,7 +2,7 @@
 //! changes. R9.3.
 //!
 //! `ulimit -m` stands in for the container, because it needs no root. Linux does not enforce it, so each
-//! test checks the peak. `ochre-bench twin` does the same in real control groups.
+//! test checks the peak. `tests/twin` does the same in real control groups.
 
 use std::process::Command;
 

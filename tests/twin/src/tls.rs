@@ -1,4 +1,4 @@
-//! The certificate of the workloads that use TLS.
+//! The certificate of the jobs and benchmarks that use TLS.
 
 use anyhow::Result;
 use ochre_testkit::TempDir;
@@ -7,10 +7,11 @@ use std::fs;
 
 /// A self-signed certificate with its key, in a temporary directory.
 #[derive(Debug)]
-pub(crate) struct Certificate(TempDir);
+pub struct Certificate(TempDir);
 
 impl Certificate {
-    pub(crate) fn new() -> Result<Self> {
+    /// Makes a new one.
+    pub fn new() -> Result<Self> {
         let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, "localhost");
         let signing_key = KeyPair::generate()?;
@@ -23,7 +24,7 @@ impl Certificate {
     }
 
     /// Options of a server that listens for TLS on a port.
-    pub(crate) fn server_options(&self, port: u16) -> Vec<String> {
+    pub fn server_options(&self, port: u16) -> Vec<String> {
         let path = |file: &str| self.0.join(file).display().to_string();
         let words = [
             ("--tls-port", port.to_string()),
@@ -36,7 +37,7 @@ impl Certificate {
     }
 
     /// The benchmark client's TLS arguments.
-    pub(crate) fn client_words(&self) -> Vec<String> {
+    pub fn client_words(&self) -> Vec<String> {
         let file = self.0.join("server.crt").display().to_string();
         vec!["--tls".to_owned(), "--cacert".to_owned(), file]
     }

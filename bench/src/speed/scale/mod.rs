@@ -12,8 +12,9 @@ use ochre_testkit::Program;
 use self::load::Point;
 use self::workloads::{Setup, WORKLOADS, Workload};
 use crate::chart::{self, Panel};
-use crate::options::Options;
+use crate::options::{CONTESTANTS, Options};
 use crate::report::{self, Table};
+use crate::stats;
 
 const NOTES: &str = "Each cell has the median run: thousands of commands a second, and the cores that \
     the server has used. Pipelines have 32 commands, and values 32 bytes. **`generator` marks a point at \
@@ -24,13 +25,10 @@ const NOTES: &str = "Each cell has the median run: thousands of commands a secon
 
 /// Runs the comparison.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Scale\n");
-    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
-    let names = ["Ochre", "Redis 8.8", "Valkey"];
-    let programs = [&options.ochre, &Program::At(redis), &options.peer];
+    let names = CONTESTANTS;
+    let programs = options.contestants()?;
 
     let mut table = Table::new(&[&["Workload", "io-threads"][..], &names].concat());
-    table.has_own_load = true;
     let mut panels = Vec::new();
 
     for workload in WORKLOADS.iter().filter(|it| options.wants(it.name)) {
@@ -75,24 +73,22 @@ fn thread_counts(cores: usize) -> impl Iterator<Item = usize> {
 /// Measures the programs in turn. Returns the median run of each; `None` if it lacks the feature.
 fn take_turns(
     options: &Options,
-    programs: &[&Program],
+    programs: &[Program],
     workload: &Workload,
     threads: usize,
 ) -> Result<Vec<Option<Point>>> {
     let setups = programs.iter().map(|program| Setup::start(program, workload, threads));
     let setups = Vec::from_iter(setups);
     let pipelines = load::pipelines(workload);
-    let mut runs = vec![Vec::new(); setups.len()];
+    let runs = stats::take_turns(options.pairs, setups.len(), |at| {
+        let Some(setup) = &setups[at] else { return Ok(None) };
+        let point = load::measure(setup, workload, &pipelines, threads, options.seconds)?;
+        setup.settle();
+        Ok(Some(point))
+    })?;
 
-    for round in 0..options.pairs {
-        for at in (0..setups.len()).map(|at| (at + round) % setups.len()) {
-            let Some(setup) = &setups[at] else { continue };
-            runs[at].push(load::measure(setup, workload, &pipelines, threads, options.seconds)?);
-            setup.settle();
-        }
-    }
-
-    let median = |mut runs: Vec<Point>| {
+    let median = |runs: Vec<Option<Point>>| {
+        let mut runs = Vec::from_iter(runs.into_iter().flatten());
         runs.sort_by(|a, b| a.rate.total_cmp(&b.rate));
         runs.get(runs.len() / 2).copied()
     };

@@ -28,7 +28,7 @@ pub(super) struct Corpus {
 impl Corpus {
     pub(super) fn new() -> Result<Self> {
         let mut text = Vec::new();
-        read_pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"), &mut text)?;
+        read_pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"), &mut text)?;
         ensure!(!text.is_empty(), "docs/ has no pages");
 
         let mut rng = Rng::new(0);

@@ -3,13 +3,9 @@
 //! Three sentinels, a primary and two replicas, all of one kind. A client writes all the time; the primary is killed
 //! (SIGKILL); the client asks the sentinels where to write, one after the other, until a write is accepted. The time
 //! between the two is what is measured. Most of it is `down-after-milliseconds`.
-//!
-//! Runs alternate between the two servers.
 
-use crate::chart::{self, Bar};
+use super::{Figure, LOOK, TIMEOUT, eventually, medians};
 use crate::options::Options;
-use crate::report::{self, Table};
-use crate::stats::{Ratio, median, quantile};
 use anyhow::{Context, Result, bail, ensure};
 use ochre_testkit::{Client, Program, Server, Value, free_port};
 use std::fs::{self, File};
@@ -20,59 +16,22 @@ use std::time::{Duration, Instant};
 
 /// `down-after-milliseconds`
 const DOWN_AFTER: Duration = Duration::from_millis(1000);
-/// The target downtime: one second more than `DOWN_AFTER`.
-const TARGET: Duration = Duration::from_millis(2000);
-/// Timeout of a run.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between checks.
-const LOOK: Duration = Duration::from_millis(5);
+/// After a longer pause, the logs of the sentinels are printed.
+const UNUSUAL: Duration = Duration::from_secs(4);
 /// Writes before the kill.
 const WRITES: usize = 200;
 
-const NOTES: &str = "Three sentinels, a primary and two replicas of one kind on one machine; \
+pub(super) const NOTES: &str = "Three sentinels, a primary and two replicas of one kind on one machine; \
     `down-after-milliseconds 1000`, quorum 2. Outage: from the SIGKILL of the primary to the first write that another \
-    server accepts, by a client that asks the sentinels in turn, every 5 ms. Target of A: at most 2000 ms.\n";
+    server accepts, by a client that asks the sentinels in turn, every 5 ms.\n";
 
-/// Runs the benchmark.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Failover\n");
-    let mut pairs = Vec::new();
-    for pair in 0..options.pairs {
-        // Alternate the order within each pair.
-        let (ours, theirs) = if pair % 2 == 0 {
-            let ours = outage(&options.ochre, 0)?;
-            (ours, outage(&options.peer, 0)?)
-        } else {
-            let theirs = outage(&options.peer, 0)?;
-            (outage(&options.ochre, 0)?, theirs)
-        };
-        println!("A {ours:.0} ms, B {theirs:.0} ms");
-        pairs.push((ours, theirs));
+pub(super) fn figures(options: &Options) -> Result<Vec<Figure>> {
+    if !options.wants("sentinel") {
+        return Ok(Vec::new());
     }
-    let mut table = Table::new(&["Server", "Outage, median ms", "Quartiles", "Longest"]);
-    let ours: Vec<f64> = pairs.iter().map(|pair| pair.0).collect();
-    let theirs: Vec<f64> = pairs.iter().map(|pair| pair.1).collect();
-    for (name, values) in [("A", &ours), ("B", &theirs)] {
-        let low = quantile(values, 0.25);
-        let high = quantile(values, 0.75);
-        table.row(&[
-            name.to_owned(),
-            format!("{:.0}", median(values)),
-            format!("{low:.0}-{high:.0}"),
-            format!("{:.0}", quantile(values, 1.0)),
-        ]);
-    }
-    let target = TARGET.as_secs_f64() * 1000.0;
-    let bar = |label: &str, values: &[f64]| Bar {
-        label: label.to_owned(),
-        value: median(values) / target,
-        quartiles: Some((quantile(values, 0.25) / target, quantile(values, 0.75) / target)),
-        tick: Some(1.0),
-    };
-    let bars = [bar("A", &ours), bar("B", &theirs)];
-    let chart = chart::svg("Outage, by the target of 2 s", "lower is better", &bars);
-    let notes = format!("{NOTES}\nA/B: {}\n", Ratio::of(&pairs).text());
-    report::write(options, "failover", "Failover", &table, &notes, &chart)
+    let programs = [&options.ochre, &options.peer];
+    let pauses = medians(options, |side| outage(programs[side], 0))?;
+    Ok(vec![("pause under Sentinel, ms; beside Valkey", pauses)])
 }
 
 /// A sentinel process with a directory of its own.
@@ -133,18 +92,8 @@ impl Drop for Sentinel {
     }
 }
 
-/// Polls until a condition holds, for at most [`TIMEOUT`].
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        ensure!(Instant::now() < deadline, "waited in vain until {what}");
-        thread::sleep(LOOK);
-    }
-    Ok(())
-}
-
 /// Starts a primary and then two replicas, with this value of `min-sync-replicas`.
-pub(crate) fn start_servers(program: &Program, sync_replicas: usize) -> Result<Vec<Server>> {
+pub(super) fn start_servers(program: &Program, sync_replicas: usize) -> Result<Vec<Server>> {
     let count = sync_replicas.to_string();
     let mut options = vec!["--repl-diskless-sync-delay", "0"];
     if sync_replicas > 0 {
@@ -184,7 +133,7 @@ fn set_up(program: &Program, sync_replicas: usize) -> Result<(Vec<Server>, Vec<S
 }
 
 /// Measures the write downtime of one failover, in milliseconds.
-pub(crate) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
+pub(super) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
     let (mut servers, sentinels) = set_up(program, sync_replicas)?;
     let old = servers[0].port();
     let mut client = servers[0].client();
@@ -200,7 +149,7 @@ pub(crate) fn outage(program: &Program, sync_replicas: usize) -> Result<f64> {
             let client = port.and_then(|port| Client::try_connect(port).ok());
             let reply = client.and_then(|mut client| client.try_cmd(&["SET", "k", "new"]).ok());
             if matches!(reply, Some(Value::Status(_))) {
-                if began.elapsed() > 2 * TARGET {
+                if began.elapsed() > UNUSUAL {
                     // Print the logs to explain the delay, which is usually a split vote.
                     for one in &sentinels {
                         println!("{}", one.log());

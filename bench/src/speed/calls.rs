@@ -1,11 +1,12 @@
-//! The workloads in which Ochre is most likely to be slower than a peer, in one table, the worst first.
+//! CPU time for a call, the worst first: the basic types, and the workloads in which Ochre is most likely to be slower than a peer.
 //!
-//! Ochre, Valkey and Redis 8.8 run with their defaults, and take turns. They share two CPUs
+//! Ochre, Redis 8.8 and Valkey run with their defaults, and take turns. They share two CPUs
 //! with the client. Ochre is compared with the peer that needs less CPU time.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Program, Server, free_port};
+use ochre_twin::Certificate;
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime, Target};
@@ -14,14 +15,13 @@ use crate::load::load;
 use crate::machine;
 use crate::options::Options;
 use crate::report::{self, Table};
-use crate::stats::{Ratio, median};
-use crate::tls::Certificate;
-use crate::workload::{self, ANY_KEY_SHA, COUNTER, Data, KEY, SCRIPT_SHA, Workload};
+use crate::stats::{self, Ratio, median};
+use crate::workload::{self, ANY_KEY_SHA, COUNTER, Data, KEY, SCRIPT_SHA, WORKLOADS};
 
 const NOTES: &str = "us: median CPU microseconds for a call, all threads of the server. A/B: median of the \
     pairwise ratios to the cheaper peer, with its quartiles. P=16: 50 clients with pipelines of 16. P=1: 50 clients \
     without. There are 100,000 keys, and each large value has 200,000 elements. A call of BullMQ is a job, and a call \
-    of Redisson's lock includes the unlock.\n";
+    of Redisson's lock includes the unlock. A basic workload has a million keys or elements.\n";
 
 /// Elements of each large value.
 const ELEMENTS: u64 = 200_000;
@@ -50,6 +50,7 @@ const LIBRARY: &str = "#!lua name=other\nredis.register_function('one', function
 /// The settings and data of the three servers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Setup {
+    Empty,
     /// The servers have the keys, the large values and the scripts.
     Filled,
     Tls,
@@ -155,32 +156,37 @@ struct Contestant {
 /// One row of the table.
 struct Row {
     label: String,
-    /// Median times of Ochre, Valkey and Redis, in microseconds.
+    /// Median times of Ochre, Redis and Valkey, in microseconds.
     times_us: [f64; 3],
     ratio: Ratio,
 }
 
 /// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## The worst cases\n");
-    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
-    let programs = [&options.ochre, &options.peer, &Program::At(redis)];
+    let programs = options.contestants()?;
     let tls = Certificate::new()?;
+    let start = |setup| {
+        programs.iter().map(|it| Contestant::start(it, setup, &tls)).collect::<Result<Vec<_>>>()
+    };
+
     let mut rows = Vec::new();
+    for workload in WORKLOADS.iter().filter(|it| options.wants(it.name)) {
+        let all = start(Setup::Empty)?;
+        all.iter().try_for_each(|it| workload::prepare(&it.server, workload.data))?;
+        for pipeline in [1, 16].into_iter().filter(|depth| *depth > 1 || workload.at_p1) {
+            let label = format!("basic {} P={pipeline}", workload.name);
+            rows.push(by_client(options, &all, &[], workload, pipeline, label)?);
+        }
+    }
     for (setup, workloads) in SETUPS {
         let wanted = Vec::from_iter(workloads.iter().filter(|(name, _)| options.wants(name)));
         if wanted.is_empty() {
             continue;
         }
-        let mut all = Vec::new();
-        for program in programs {
-            all.push(Contestant::start(program, setup, &tls)?);
-        }
+        let all = start(setup)?;
         let words = client_words(setup, &tls);
         for (name, load) in wanted {
-            let row = measure(options, &all, &words, name, *load)?;
-            eprintln!("{}: {:.2?} us", row.label, row.times_us);
-            rows.push(row);
+            rows.push(measure(options, &all, &words, name, *load)?);
         }
     }
     write(options, rows)
@@ -214,14 +220,14 @@ fn client_words(setup: Setup, tls: &Certificate) -> Vec<String> {
 }
 
 fn regime(name: &'static str, pipeline: u32) -> Regime {
-    Regime { name, pipeline, server_cpus: "0,1", client_cpus: "0,1" }
+    Regime { name, pipeline, client_cpus: "0,1" }
 }
 
 impl Contestant {
     fn start(program: &Program, setup: Setup, tls: &Certificate) -> Result<Self> {
         let tls_port = free_port();
         let words = match setup {
-            Setup::Filled | Setup::Replica => Vec::new(),
+            Setup::Empty | Setup::Filled | Setup::Replica => Vec::new(),
             Setup::Tls => tls.server_options(tls_port),
             Setup::Always => {
                 ["--appendonly", "yes", "--appendfsync", "always"].map(String::from).to_vec()
@@ -258,21 +264,8 @@ fn measure(
 ) -> Result<Row> {
     match load {
         Load::Client(pipeline, args) => {
-            let workload: Workload = workload::family(name, Data::Nothing, args);
-            let regime = regime(name, pipeline);
-            let client = &options.client;
-            let target = |at: usize| {
-                let Contestant { server, port, .. } = &all[at];
-                Target { client, server, port: *port, words }
-            };
-            let mut requests = Vec::new();
-            for at in 0..all.len() {
-                let seconds = options.seconds;
-                requests.push(driver::requests_for_at(&target(at), &workload, &regime, seconds)?);
-            }
-            take_turns(options, format!("{name} P={pipeline}"), |at| {
-                Ok(driver::run_at(&target(at), &workload, &regime, requests[at])?.cpu_us)
-            })
+            let workload = workload::family(name, Data::Nothing, args);
+            by_client(options, all, words, &workload, pipeline, format!("{name} P={pipeline}"))
         }
         Load::Library(library, workload) => {
             let mut process = library.start()?;
@@ -292,20 +285,37 @@ fn measure(
     }
 }
 
+fn by_client(
+    options: &Options,
+    all: &[Contestant],
+    words: &[String],
+    workload: &workload::Workload,
+    pipeline: u32,
+    label: String,
+) -> Result<Row> {
+    let regime = regime(workload.name, pipeline);
+    let target = |at: usize| {
+        let Contestant { server, port, .. } = &all[at];
+        Target { client: &options.client, server, port: *port, words }
+    };
+    let mut requests = Vec::new();
+    for at in 0..all.len() {
+        requests.push(driver::requests_for_at(&target(at), workload, &regime, options.seconds)?);
+    }
+    take_turns(options, label, |at| {
+        Ok(driver::run_at(&target(at), workload, &regime, requests[at])?.cpu_us)
+    })
+}
+
 /// Lets the servers take turns. `time_us` runs the workload on the server with this index.
 fn take_turns(
     options: &Options,
     label: String,
-    mut time_us: impl FnMut(usize) -> Result<f64>,
+    time_us: impl FnMut(usize) -> Result<f64>,
 ) -> Result<Row> {
-    let mut series: [Vec<f64>; 3] = Default::default();
-    for round in 0..options.pairs {
-        for turn in 0..series.len() {
-            let at = (round + turn) % series.len();
-            series[at].push(time_us(at)?);
-        }
-    }
-    let times_us = series.each_ref().map(|times| median(times));
+    let series = stats::take_turns(options.pairs, 3, time_us)?;
+    let times_us: [f64; 3] = std::array::from_fn(|at| median(&series[at]));
+    eprintln!("{label}: {times_us:.2?} us");
     let better = if times_us[1] < times_us[2] { &series[1] } else { &series[2] };
     let pairs = Vec::from_iter(series[0].iter().copied().zip(better.iter().copied()));
     Ok(Row { label, times_us, ratio: Ratio::of(&pairs) })
@@ -313,13 +323,13 @@ fn take_turns(
 
 fn write(options: &Options, mut rows: Vec<Row>) -> Result<()> {
     rows.sort_by(|a, b| b.ratio.median.total_cmp(&a.ratio.median));
-    let mut table = Table::new(&["Workload", "Ochre us", "Valkey us", "Redis 8.8 us", "CPU A/B"]);
+    let mut table = Table::new(&["Workload", "Ochre us", "Redis 8.8 us", "Valkey us", "CPU A/B"]);
     let mut bars = Vec::new();
     for Row { label, times_us, ratio } in rows {
-        let [ours, valkey, redis] = times_us.map(|us| format!("{us:.2}"));
-        table.row(&[label.clone(), ours, valkey, redis, ratio.text()]);
+        let [ours, redis, valkey] = times_us.map(|us| format!("{us:.2}"));
+        table.row(&[label.clone(), ours, redis, valkey, ratio.text()]);
         bars.push(Bar { label, value: ratio.median, quartiles: Some(ratio.quartiles), tick: None });
     }
     let chart = chart::svg("CPU time a call, by the cheaper peer's", "lower is better", &bars);
-    report::write(options, "worst", "The worst cases", &table, NOTES, &chart)
+    report::write(options, "calls", "CPU time for a call", &table, NOTES, &chart)
 }

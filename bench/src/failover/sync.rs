@@ -1,4 +1,4 @@
-//! The cost of `min-sync-replicas 1`: three servers with it (A), and three without (B).
+//! The cost of `min-sync-replicas 1`: three servers with it, and three without.
 //!
 //! All servers and the client share the machine. Runs alternate between the two groups.
 
@@ -8,52 +8,34 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use ochre_testkit::{Server, Value};
 
-use crate::chart::{self, Bar};
-use crate::failover::{eventually, outage, start_servers};
+use super::sentinel::{outage, start_servers};
+use super::{Figure, eventually, medians};
 use crate::options::Options;
-use crate::report::{self, Table};
-use crate::stats::{Ratio, median};
 
 const PIPELINED_WRITES: u64 = 500_000;
 const SINGLE_WRITES: u32 = 5000;
 
-const NOTES: &str = "Here A and B are both Ochre: a primary and two replicas with `min-sync-replicas 1` (A) and 0 (B), \
-    without persistence, on one machine with the client. Pipelined: 50 clients, 16 at a time; B does not wait for its \
-    replicas. One client: in B, each SET is followed by WAIT 1. Outage: as in `failover`.\n";
+pub(super) const NOTES: &str = "A primary and two replicas with `min-sync-replicas 1`, beside the same with 0. They have no \
+    persistence, and share the machine with the client. Pipelined: 50 clients, 16 at a time; the reference does not wait \
+    for its replicas. Outage: under three sentinels.\n";
 
 /// Measures one run with a value of `min-sync-replicas`.
 type Measure = fn(&Options, usize) -> Result<f64>;
 
 const ROWS: [(&str, &str, Measure); 4] = [
     ("pipelined", "pipelined SET, us", pipelined),
-    ("single", "one client's SET, us", single),
+    ("single", "one client's SET, us; beside SET and WAIT 1", single),
     ("outage", "outage after SIGKILL, ms", |options, replicas| outage(&options.ochre, replicas)),
     ("forced", "promotion beside a live primary, ms", forced),
 ];
 
-/// Runs the benchmark.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Synchronous replication\n");
-    let mut table = Table::new(&["Time", "A", "B", "A/B"]);
-    table.compares_settings = true;
-    let mut bars = Vec::new();
-    for (name, label, measure) in ROWS.iter().filter(|(name, ..)| options.wants(name)) {
-        let mut pairs = Vec::new();
-        for _ in 0..options.pairs {
-            pairs.push((measure(options, 1)?, measure(options, 0)?));
-        }
-        let ratio = Ratio::of(&pairs);
-        let (on, off): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-        let [on, off] = [on, off].map(|times| format!("{:.2}", median(&times)));
-        table.row(&[label.to_string(), on, off, ratio.text()]);
-        // Without a group, a promotion takes almost no time. Its bar would dwarf the others.
-        if *name != "forced" {
-            let quartiles = Some(ratio.quartiles);
-            bars.push(Bar { label: label.to_string(), value: ratio.median, quartiles, tick: None });
-        }
-    }
-    let chart = chart::svg("With min-sync-replicas / without", "lower is better", &bars);
-    report::write(options, "sync", "Synchronous replication", &table, NOTES, &chart)
+pub(super) fn figures(options: &Options) -> Result<Vec<Figure>> {
+    let wanted = ROWS.into_iter().filter(|(name, ..)| options.wants(name));
+    wanted
+        .map(|(_, label, measure)| {
+            Ok((label, medians(options, |side| measure(options, 1 - side))?))
+        })
+        .collect()
 }
 
 fn pipelined(options: &Options, sync_replicas: usize) -> Result<f64> {

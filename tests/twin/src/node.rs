@@ -12,7 +12,7 @@ use ochre_testkit::raw::TIMEOUT;
 use ochre_testkit::{Client, ControlGroup, Program, Server, TempDir, Value, free_port, line};
 
 use super::job::Job;
-use crate::machine;
+use crate::measure;
 use crate::tls::Certificate;
 
 /// One of the two programs.
@@ -125,7 +125,7 @@ impl<'a> Node<'a> {
     /// The CPU time of the running process and of its ended children; 0 if it has ended.
     pub(super) fn cpu_ns(&self) -> u64 {
         let Some(pid) = self.server().as_ref().map(Server::pid) else { return 0 };
-        machine::cpu_ns(pid).unwrap_or(0) + machine::children_ns_of(pid).unwrap_or(0)
+        measure::cpu_ns(pid).unwrap_or(0) + measure::children_ns_of(pid).unwrap_or(0)
     }
 
     /// The last warnings in the log.

@@ -1,33 +1,36 @@
 //! Finds the jobs that Ochre survives worse than Redis 8.8 does, at the limit of a container.
 //!
-//! A seed chooses a [`job`] from independent dimensions, so no job is written for a known fault. The
-//! job runs ([`mod@run`]) on Redis and then on Ochre, with each server in a real control group, and the
-//! [`verdict`] compares the two. `--from` and `--count` select the seeds. The run needs root.
+//! A seed chooses a `job` from independent dimensions, so no job is written for a known fault. The
+//! job runs on Redis and then on Ochre, with each server in a real control group, and the
+//! `verdict` compares the two. `--from` and `--count` select the seeds. The run needs root.
 //!
 //! A seed fixes the requests, but not the schedule. So if Ochre fails, Redis runs the job again, and
 //! whatever happens to Redis in any of its runs is allowed to Ochre. Ochre gets no second try.
+#![forbid(unsafe_code)]
+#![expect(clippy::disallowed_methods, reason = "the test runs real processes in real time")]
 
 mod clients;
 mod job;
 mod link;
+pub mod measure;
 mod node;
 mod replies;
 mod report;
 mod run;
 mod shapes;
 mod tape;
+mod tls;
 mod verdict;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use ochre_testkit::{ControlGroup, Program};
 
-use crate::options::Options;
-use crate::tls::Certificate;
 use job::Job;
 use node::Side;
 use run::Input;
 use tape::Corpus;
+pub use tls::Certificate;
 use verdict::Comparison;
 
 const MB: u64 = 1 << 20;
@@ -37,9 +40,19 @@ const SEEDS_SEARCHED: usize = 1_000_000;
 /// The most runs of one job on Redis.
 const REDIS_RUNS_MAX: usize = 2;
 
-/// Runs the seeds, and writes the page. Fails if a seed fails, or if too few of them count.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Under pressure, beside Redis\n");
+/// The seeds of a run.
+#[derive(Debug)]
+pub struct Seeds {
+    /// The seed at which the search for jobs begins.
+    pub first: u64,
+    /// The number of jobs.
+    pub count: usize,
+    /// Words that the description of each job must have, such as `compression`.
+    pub words: Vec<String>,
+}
+
+/// Runs the seeds, and prints their distribution. Fails if a seed fails, or if too few of them count.
+pub fn run(ochre: &Program, seeds: &Seeds) -> Result<()> {
     let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
     let redis = Program::At(redis);
     ControlGroup::try_new(64 * MB).context("cannot make a control group, which needs root")?;
@@ -48,41 +61,37 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let corpus = Corpus::new()?;
     let certificate = Certificate::new()?;
     let mut comparisons = Vec::new();
-    // `--only compression` takes the seeds whose description has that word.
-    let is_wanted = |job: &Job| options.only.iter().all(|word| job.to_string().contains(word));
-    let jobs = (options.first_seed..).take(SEEDS_SEARCHED).map(Job::of_seed).filter(is_wanted);
-    for job in jobs.take(options.seed_count) {
+    let is_wanted = |job: &Job| seeds.words.iter().all(|word| job.to_string().contains(word));
+    let jobs = (seeds.first..).take(SEEDS_SEARCHED).map(Job::of_seed).filter(is_wanted);
+    for job in jobs.take(seeds.count) {
         let seed = job.seed;
         println!("{job}");
         let input = Input::new(&job, &corpus, &certificate);
-        let comparison = compare(&input, Side::Ochre(&options.ochre), Side::Redis(&redis))
+        let comparison = compare(&input, Side::Ochre(ochre), Side::Redis(&redis))
             .with_context(|| format!("cannot run seed {seed}"))?;
         report::print(comparison.as_ref());
         comparisons.extend(comparison);
     }
 
-    // A few chosen seeds must not replace the page of a whole run.
-    if options.seed_count > 1 && options.only.is_empty() {
-        report::write(options, &redis, &comparisons)?;
-    }
+    report::print_distribution(&comparisons);
     let failed = Vec::from_iter(comparisons.iter().filter(|it| !it.failures().is_empty()));
     for comparison in &failed {
         println!("FAILED {}: {}", comparison.job, comparison.failures_as_text());
     }
     ensure!(
         failed.is_empty(),
-        "{} seeds failed; `twin --from SEED --count 1` runs one",
+        "{} seeds failed; `ochre-twin --from SEED --count 1` runs one",
         failed.len()
     );
     ensure!(
-        verdict::enough_seeds_count(comparisons.len(), options.seed_count),
+        verdict::enough_seeds_count(comparisons.len(), seeds.count),
         "Redis was killed in more than a fifth of the seeds"
     );
     Ok(())
 }
 
 /// Runs jobs on Ochre alone, and without control groups.
-pub(crate) fn train(options: &Options, seeds: std::ops::Range<u64>) -> Result<()> {
+pub fn train(ochre: &Program, seeds: std::ops::Range<u64>) -> Result<()> {
     allow_many_files()?;
     let corpus = Corpus::new()?;
     let certificate = Certificate::new()?;
@@ -90,7 +99,7 @@ pub(crate) fn train(options: &Options, seeds: std::ops::Range<u64>) -> Result<()
     for job in seeds.map(Job::of_seed) {
         println!("seed {}", job.seed);
         let input = Input::new(&job, &corpus, &certificate).without_groups();
-        ensure!(!run::run(&input, Side::Ochre(&options.ochre))?.has_died(), "it has died in {job}");
+        ensure!(!run::run(&input, Side::Ochre(ochre))?.has_died(), "it has died in {job}");
     }
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! Cluster mode: the outage of a failover, the time of a slot migration, and its cost per request.
 //!
-//! `--only` takes `failover`, `migration`, `overhead` and `search`. The migration also checks the
-//! data: it fails if the client sees an error, or if a key is lost, stale or left on the source.
+//! The migration also checks the data: it fails if the client sees an error, or if a key is lost, stale or left on the source.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -11,13 +10,10 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use ochre_base::slot::slot_of;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, free_port, push_command};
 
-use crate::chart::{self, Bar};
-use crate::failover::eventually;
+use super::{Figure, eventually, medians};
 use crate::machine::{cpu_ns, rss_bytes};
 use crate::options::Options;
 use crate::prose::Prose;
-use crate::report::{self, Table};
-use crate::stats::median;
 
 const MOVED_SLOTS: u16 = 4096;
 const MOVED_KEYS: usize = 2_000_000;
@@ -27,47 +23,36 @@ const LARGE_KEY: &str = "{hello}large";
 /// Longest wait for one reply, or for a migration.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-const NOTES: &str = "\
+pub(super) const NOTES: &str = "\
 - Failover: three primaries and a replica, `cluster-node-timeout 1000`. From SIGKILL to the first
-  write that the replica accepts; median of the pairs. Aim: 2000 ms.
+  write that the replica accepts; median of the pairs.
 - Migration: 4096 slots with 2M keys and a set of 1M members, once. One client alternates INCR and
-  GET, and adds to the set every 100 requests. A uses MIGRATESLOTS. B uses SETSLOT and MIGRATE with
-  ten keys a call, as `redis-cli --cluster` does. Aim: 0.3 of B. The slowest request includes
+  GET, and adds to the set every 100 requests. Ochre uses MIGRATESLOTS. Valkey uses SETSLOT and MIGRATE with
+  ten keys a call, as `redis-cli --cluster` does. The slowest request includes
   those for the large set.
-- Overhead: A in cluster mode beside A as a single server, 1M keys. CPU is per GET, 100 in a
-  pipeline; median of the pairs. Aim: 1.03.
+- Overhead: cluster mode beside a single server, 1M keys. CPU is per GET, 100 in a
+  pipeline; median of the pairs.
 - Search: a page of ten for a frequent word, among 50,000 real texts. CPU per query, summed over
-  three shards, beside A as a single server; median of the pairs. Aim: 2.
+  three shards, beside a single server; median of the pairs.
 ";
 
-/// Measures, and writes the report.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Cluster\n");
-    let mut table = Table::new(&["Figure", "A", "Reference", "Ratio"]);
-    let mut bars = Vec::new();
-    let mut notes = NOTES.to_owned();
-    let mut add = |label: &str, [ours, other]: [f64; 2]| {
-        let label = label.to_owned();
-        let value = ours / other;
-        table.row(&[
-            label.clone(),
-            format!("{ours:.0}"),
-            format!("{other:.0}"),
-            format!("{value:.2}"),
-        ]);
-        bars.push(Bar { label, value, quartiles: None, tick: Some(1.0) });
-    };
-    if options.wants("failover") {
+pub(super) fn figures(options: &Options) -> Result<Vec<Figure>> {
+    let mut figures = Vec::new();
+    let mut add = |label, values| figures.push((label, values));
+    if options.wants("cluster") {
         let programs = [&options.ochre, &options.peer];
-        add("Failover, ms (B)", medians(options, |side| outage(programs[side]))?);
+        add(
+            "pause in a cluster, ms; beside Valkey",
+            medians(options, |side| outage(programs[side]))?,
+        );
     }
     if options.wants("migration") {
         let mut held = String::new();
         let ours = migration(&options.ochre, |nodes| move_atomically(nodes).map(|us| held = us))?;
         let theirs = migration(&options.peer, move_key_by_key)?;
-        add("Migration, ms (B)", [ours[0], theirs[0]]);
-        add("Slowest request, ms (B)", [ours[1], theirs[1]]);
-        notes += &format!("- The hand-over of A held writes for {held}. Aim: 10 ms.\n");
+        add("Migration, ms; beside Valkey", [ours[0], theirs[0]]);
+        add("Slowest request, ms; beside Valkey", [ours[1], theirs[1]]);
+        println!("The hand-over has held writes for {held}");
     }
     if options.wants("overhead") {
         let mut servers = cluster(&options.ochre, 1, 1, "15000")?;
@@ -77,9 +62,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             pipeline(server, keys.iter().map(|key| ["SET", key, "sixteen bytes .."]))?;
             rss_bytes(server.pid()).map(|bytes| bytes as f64 / 1024.0)
         };
-        add("Resident KB (single)", [memory(&servers[0])?, memory(&servers[1])?]);
+        add("Resident KB; beside one server", [memory(&servers[0])?, memory(&servers[1])?]);
         let used = |side: usize| servers[side].client().info("memory", "used_memory").parse();
-        add("used_memory (single)", [used(0)?, used(1)?]);
+        add("used_memory; beside one server", [used(0)?, used(1)?]);
         let cpu = |side: usize| {
             let server = &servers[side];
             let keys = &keys[..MILLION / 10];
@@ -87,13 +72,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             pipeline(server, keys.iter().map(|key| ["GET", key]))?;
             Ok((cpu_ns(server.pid())? - before) as f64 / keys.len() as f64)
         };
-        add("CPU, ns (single)", medians(options, cpu)?);
+        add("CPU, ns; beside one server", medians(options, cpu)?);
     }
     if options.wants("search") {
-        add("Search CPU, us (single)", search(options)?);
+        add("Search CPU, us; beside one server", search(options)?);
     }
-    let chart = chart::svg("A by its reference", "lower is better", &bars);
-    report::write(options, "cluster", "Cluster", &table, &notes, &chart)
+    Ok(figures)
 }
 
 /// The CPU time of a query in microseconds, on three shards and on one server.
@@ -132,15 +116,6 @@ fn search(options: &Options) -> Result<[f64; 2]> {
 fn share(at: usize, primaries: usize) -> std::ops::Range<u16> {
     let [first, end] = [at, at + 1].map(|at| (at * 16_384 / primaries) as u16);
     first..end
-}
-
-/// Measures sides 0 and 1 in interleaved pairs.
-fn medians(options: &Options, measure: impl Fn(usize) -> Result<f64>) -> Result<[f64; 2]> {
-    let mut values = [Vec::new(), Vec::new()];
-    for side in (0..options.pairs).flat_map(|pair| [pair % 2, 1 - pair % 2]) {
-        values[side].push(measure(side)?);
-    }
-    Ok(values.map(|values| median(&values)))
 }
 
 fn connect(server: &Server) -> Client {

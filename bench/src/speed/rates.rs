@@ -8,18 +8,18 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use ochre_resp::parse::ReplyParser;
 use ochre_resp::push_command;
-use ochre_testkit::{Program, Server};
+use ochre_testkit::Server;
 
 use crate::chart::{self, Panel};
 use crate::machine;
-use crate::options::Options;
+use crate::options::{CONTESTANTS, Options};
 use crate::report::{self, Table};
-use crate::stats::{median, quantile};
+use crate::stats::{self, median, quantile};
 
 const WORKLOADS: [&str; 5] = ["cache", "queue", "limiter", "jobs", "sessions"];
 /// The rates, as shares of the capacity of Redis on one thread.
@@ -52,11 +52,12 @@ struct Point {
 
 /// Runs the comparison.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Fixed rates\n");
+    if !WORKLOADS.into_iter().chain(["idle"]).any(|name| options.wants(name)) {
+        return Ok(());
+    }
     let (names, servers) = start_servers(options)?;
     let columns = ["Workload", "Planned req/s"].into_iter().chain(names.iter().map(String::as_str));
     let mut table = Table::new(&Vec::from_iter(columns));
-    table.has_own_load = true;
     let mut panels = Vec::new();
 
     if options.wants("idle") {
@@ -127,13 +128,11 @@ fn idle_row(servers: &[Server]) -> Result<Vec<String>> {
 
 /// Starts Ochre, Redis and Valkey, each with one I/O thread and with several.
 fn start_servers(options: &Options) -> Result<(Vec<String>, Vec<Server>)> {
-    let redis = Program::Redis("redis88").find().context("no Redis 8.8: cargo xtask install")?;
-    let programs =
-        [("Ochre", &options.ochre), ("Redis 8.8", &Program::At(redis)), ("Valkey", &options.peer)];
+    let programs = options.contestants()?;
     let several = ochre_os::thread::cpus().clamp(2, 8).to_string();
 
     let mut servers = Vec::new();
-    for (name, program) in programs {
+    for (name, program) in CONTESTANTS.iter().zip(&programs) {
         for threads in ["1", &several] {
             let server = Server::start(program, &["--io-threads", threads]);
             servers.push((format!("{name}, io-threads {threads}"), server));
@@ -185,12 +184,9 @@ fn take_turns(
     requests: &Requests,
     rate: f64,
 ) -> Result<Vec<Point>> {
-    let mut runs = vec![Vec::new(); servers.len()];
-    for round in 0..options.pairs {
-        for at in (0..servers.len()).map(|at| (at + round) % servers.len()) {
-            runs[at].push(measure(&servers[at], requests, rate, options.seconds)?);
-        }
-    }
+    let runs = stats::take_turns(options.pairs, servers.len(), |at| {
+        measure(&servers[at], requests, rate, options.seconds)
+    })?;
 
     let medians = |runs: &Vec<Point>| {
         let middle = |of: fn(&Point) -> f64| median(&Vec::from_iter(runs.iter().map(of)));
