@@ -53,6 +53,9 @@ const FIRST_TIER: &[Stage] = &[
             step("format", "rustfmt", |_| cargo::run("fmt --all --check")),
             step("tidy", "layers, features, unsafe code", |_| tidy::run()),
             step("clippy", "all targets, without a warning", |_| lint("--workspace")),
+            step("scripts", "linters and type checkers for Python, JavaScript and shell", |_| {
+                crate::scripts::check()
+            }),
         ],
     },
     Stage {
@@ -62,14 +65,13 @@ const FIRST_TIER: &[Stage] = &[
             step("tools", "the browser, the terminal, and Python and Node.js clients", |tally| {
                 ignored_tests("tools", Optimized, "--test *", tally)
             }),
-            step("others", "the kit, the benchmarks and xtask", others),
+            step("others", "the kit, the benchmarks, twin and xtask", others),
         ],
     },
 ];
 
 /// The packages that `cargo test` leaves out. The last one keeps the features of the shared build.
-pub(crate) const OTHER_PACKAGES: &str =
-    "-p ochre-kit -p ochre-kit-integrations -p ochre-bench -p xtask -p ochre-workspace-hack";
+pub(crate) const OTHER_PACKAGES: &str = "-p ochre-kit -p ochre-kit-integrations -p ochre-bench -p ochre-twin -p xtask -p ochre-workspace-hack";
 
 /// The steps whose tests need no peer.
 const WITHOUT_PEERS: &[&str] = &[PLAIN, "slow", "tools"];
@@ -97,7 +99,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             step("peers", "all tests of the whole server, with real Redis and Valkey", peers),
             step("no-default-user", "files and links with the default user off", no_default_user),
-            step("upgrade", "from older commits and back, pod by pod; needs root", upgrade),
+            step("upgrade", "from the last release and back, pod by pod; needs root", upgrade),
         ],
     },
     Stage {
@@ -415,15 +417,14 @@ fn pods(_: &mut Tally) -> Result<()> {
 }
 
 fn upgrade(tally: &mut Tally) -> Result<()> {
-    for (commit, sync_replicas) in older::COMMITS {
-        println!("from {commit}, with min-sync-replicas {sync_replicas}");
-        let programs = older::programs(commit)?;
+    let programs = older::programs()?;
+    exchange_data(&programs.join("ochre-server"), tally)?;
 
-        exchange_data(&programs.join("ochre-server"), tally)?;
-
+    for sync_replicas in ["0", "1"] {
+        println!("with min-sync-replicas {sync_replicas}");
         let mut script = Command::new("python3");
         script.arg(root().join("tests/conformance/partitions/upgrade.py"));
-        succeed(script.arg(programs).arg(Optimized.dir()).arg(sync_replicas))?;
+        succeed(script.arg(&programs).arg(Optimized.dir()).arg(sync_replicas))?;
     }
     Ok(())
 }
@@ -498,7 +499,7 @@ fn crates(_: &mut Tally) -> Result<()> {
     cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
     let private =
-        "bench conformance fuzz kit-integrations simulator testkit workspace-hack".split(' ');
+        "bench conformance fuzz kit-integrations simulator testkit twin workspace-hack".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
     let packaged = succeed(package.arg("--exclude=xtask"));
 
@@ -599,12 +600,11 @@ fn bad_day(tally: &mut Tally) -> Result<()> {
 /// The server is a release build, because its code and its speed count against Redis' own.
 fn twin(_: &mut Tally) -> Result<()> {
     cargo::run("build --release -p ochre-server --quiet")?;
-    cargo::run("build -p ochre-bench -p ochre-workspace-hack --quiet")?;
+    cargo::run("build -p ochre-twin -p ochre-workspace-hack --quiet")?;
 
-    let mut bench = Command::new(Dev.dir().join("ochre-bench"));
-    bench.args(["twin", "--from", "0", "--count", "60"]);
-    bench.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server"));
-    succeed(bench.arg("--results").arg(cargo::target_dir().join("twin")))
+    let mut test = Command::new(Dev.dir().join("ochre-twin"));
+    test.args(["--from", "0", "--count", "60"]);
+    succeed(test.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server")))
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {

@@ -15,7 +15,8 @@ use crate::debian::Apt;
 use crate::output_of;
 
 /// Programs that the first tier runs, with the Debian packages that provide them.
-const FIRST_TIER: &[(&str, &str)] = &[("tmux", "tmux"), ("chromium", "chromium")];
+const FIRST_TIER: &[(&str, &str)] =
+    &[("tmux", "tmux"), ("chromium", "chromium"), ("shellcheck", "shellcheck")];
 
 /// Programs that only the second tier runs, with their Debian packages.
 const SECOND_TIER: &[(&str, &str)] = &[

@@ -11,6 +11,7 @@ mod older;
 mod pages;
 mod platforms;
 mod report;
+mod scripts;
 mod selection;
 mod syncs;
 mod tidy;
@@ -51,7 +52,7 @@ fn main() -> ExitCode {
         ["ci", "--full"] => ci::both_tiers(),
         ["ci", "--list"] => ci::list(),
         ["ci", ref stages @ ..] => ci::named(stages),
-        ["check"] => ci::named(&["lint", "test"]),
+        ["check"] => ci::named(&["format", "tidy", "clippy", "test"]),
         ["test", ref names @ ..] => ci::test(names),
         ["install"] => install::both_tiers(),
         ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),
