@@ -10,19 +10,26 @@ jobs:
     container: rust:1.100-bookworm
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/setup-python@v6
+      - uses: mamba-org/setup-micromamba@v3
         with:
-          python-version-file: .python-version
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
+      # The builds of setup-python need a newer glibc than Debian 12 has. The venv keeps conda's other programs off the PATH.
+      - name: Install Python
+        run: |
+          micromamba create -y -q -p /opt/conda-python -c conda-forge "python=$(cat .python-version)"
+          /opt/conda-python/bin/python -m venv /opt/python
+          echo /opt/python/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
   macos:
     runs-on: macos-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: cargo test
       - run: target/debug/ochre-server --daemonize yes && sleep 5 && target/debug/ochre-cli INFO

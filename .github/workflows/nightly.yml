@@ -19,27 +19,30 @@ jobs:
       options: --privileged --init
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
-          # The step `upgrade` builds older commits.
+          # The step `upgrade` builds the last release.
           fetch-depth: 0
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.27"
-      - uses: actions/setup-java@v5
-        with:
-          distribution: temurin
-          java-version: 25
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
+      # The builds of setup-python need a newer glibc than Debian 12 has. The venv keeps conda's other programs off the PATH.
+      - name: Install Python
+        run: |
+          micromamba create -y -q -p /opt/conda-python -c conda-forge "python=$(cat .python-version)"
+          /opt/conda-python/bin/python -m venv /opt/python
+          echo /opt/python/bin >> "$GITHUB_PATH"
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+      - uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: 25
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: stCarolas/setup-maven@v5
         with:

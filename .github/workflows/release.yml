@@ -15,7 +15,7 @@ jobs:
     env:
       IMAGE_REGISTRY: ${{ vars.IMAGE_REGISTRY }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - name: The tag names the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: The variable IMAGE_REGISTRY is set
@@ -33,8 +33,8 @@ jobs:
     container: rust:1.100-bookworm
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -43,7 +43,7 @@ jobs:
       - run: cargo xtask dist
       # An artifact keeps neither links nor modes, so the image's files travel in an archive.
       - run: tar -cf target/dist/image.tar -C target/dist image
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.platform }}
           path: |
@@ -59,7 +59,7 @@ jobs:
     env:
       IMAGE_REGISTRY: ${{ vars.IMAGE_REGISTRY }}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
       - name: Log in at the registry
         env:
           USER_NAME: ${{ secrets.REGISTRY_USER }}
