@@ -132,7 +132,9 @@ pub(crate) fn lines(options: &Options) -> Result<()> {
 /// Whether the next lines rely on this command for their server, user, database or transaction.
 fn sets_state(command: &[Word]) -> bool {
     let names = ["connect", "auth", "select", "reset", "watch", "multi"];
-    names.iter().any(|name| begins(command, name))
+    // `MULTI;` is an unknown command, but its author has meant MULTI.
+    let first = command.first().and_then(|word| word.split(|it| !it.is_ascii_alphabetic()).next());
+    names.iter().any(|name| first.is_some_and(|it| it.eq_ignore_ascii_case(name.as_bytes())))
         || begins(command, "hello") && command.iter().any(|it| it.eq_ignore_ascii_case(b"auth"))
 }
 
@@ -255,7 +257,9 @@ impl<'a> Batch<'a> {
         let reply = self.last_reply.as_ref();
         let has_failed = |reply: &Value| reply.error().is_some_and(|it| !needs_no_login(it));
         if sets_state(command) && reply.is_some_and(has_failed) {
-            let name = text(&command[0]).to_uppercase();
+            // The word may go on with a password, after a blank that is none.
+            let letters = command[0].iter().take_while(|it| it.is_ascii_alphabetic());
+            let name = String::from_iter(letters.map(|it| char::from(it.to_ascii_uppercase())));
             return Err(fatal(format!("The {name} in line {number} has failed")));
         }
 

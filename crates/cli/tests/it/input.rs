@@ -24,6 +24,8 @@ fn no_line_runs_after_a_failed_choice_of_database_user_or_transaction() {
         ("select \"3", "Line 1 cannot be read"),
         ("PING\nAUTH shop wrong", "AUTH in line 2"),
         ("HELLO 2 AUTH shop wrong", "HELLO in line 1"),
+        ("SELECT\u{a0}3", "SELECT in line 1"),
+        ("multi;", "MULTI in line 1"),
         ("WATCH", "WATCH in line 1"),
         ("AUTH narrow x\nMULTI", "MULTI in line 2"),
         ("connect elsewhere", "CONNECT in line 1"),
