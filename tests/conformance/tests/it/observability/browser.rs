@@ -31,7 +31,7 @@ fn an_incident_is_seen_and_undone() {
 }
 
 #[test]
-#[ignore = "needs Chromium: cargo xtask ci tools"]
+#[ignore = "needs Chromium, and is slow: cargo xtask ci peers"]
 fn no_click_destroys_something_by_surprise() {
     let server = Server::ochre(&["--appendonly", "yes"]);
     visit("harm", server.client(), server.port());
