@@ -72,6 +72,15 @@ impl Value {
         Value::parse(directive.kind, &words, None).expect("a row with an invalid default")
     }
 
+    /// Parses a value as CONFIG GET shows it.
+    pub fn parse_shown(directive: &Directive, text: &[u8]) -> Result<Value, Refusal> {
+        let default = Value::default_of(directive);
+        if text == default.show(directive.kind) {
+            return Ok(default);
+        }
+        Value::parse(directive.kind, &split_value(directive.kind, text), Some(&default))
+    }
+
     /// Parses a directive's value. `current` is needed for kinds that can be partly updated.
     pub fn parse(kind: Kind, words: &[&[u8]], current: Option<&Value>) -> Result<Value, Refusal> {
         if kind.takes_many_words() {

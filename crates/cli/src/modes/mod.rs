@@ -17,6 +17,7 @@ mod pipe;
 mod recall;
 mod recover;
 mod restart_group;
+mod settings;
 mod sizing;
 mod stat;
 mod switch_check;

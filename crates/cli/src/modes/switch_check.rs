@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use ochre_base::num::parse_memory;
+use ochre_config::table::modules::{argument_value, find_argument};
 
 #[cfg(feature = "search")]
 use super::definition::index_problem;
 use super::key_sizes::{measure_of, with_types};
 use super::keyspace::primaries;
+use super::settings::{CommandNames, Objection, try_value};
 use crate::connection::{Connection, field, pairs, string};
 use crate::options::Options;
 use crate::print::quote;
@@ -171,6 +172,17 @@ fn indexes(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     if !modules.items().unwrap_or_default().iter().any(is_search) {
         return Ok(());
     }
+    // Before Redis 8, CONFIG GET does not show these. A limit that is off has a word for its value.
+    for option in connection.ask_line("FT.CONFIG GET *")?.items().unwrap_or_default() {
+        if let Some([name, value]) = option.items()
+            && let Some(id) = find_argument("search-", name.bytes().unwrap_or_default())
+            && let Err(objection @ Objection::Lacks(_)) =
+                try_value(id, value.bytes().unwrap_or_default())
+        {
+            findings.problems.insert(format!("The search option {} {objection}", string(name)));
+        }
+    }
+
     for name in connection.ask_line("FT._LIST")?.items().unwrap_or_default() {
         let info = connection.ask(&[b"FT.INFO", name.bytes().unwrap_or_default()])?;
         if let Some(why) = index_problem(&info) {
@@ -190,20 +202,14 @@ fn index_problem(_: &ochre_resp::parse::Value) -> Option<String> {
 
 /// The arguments of a module that the server would refuse. `ON_TIMEOUT` stands for `search-on-timeout`.
 fn refused_arguments<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
-    let normalize = |name: &str| name.replace(['-', '_'], "").to_lowercase();
-    let find = |word: &str| {
-        let is_it = |name: &str| {
-            name.strip_prefix(prefix).is_some_and(|it| normalize(it) == normalize(word))
-        };
-        OCHRE.directives.iter().find(|(name, _)| is_it(name)).map(|(_, directive)| directive)
-    };
+    let find = |word: &str| find_argument(prefix, word.as_bytes());
     let mut words = words.iter().peekable();
     let mut refused_arguments = Vec::new();
     while let Some(name) = words.next() {
         let value = words.next_if(|next| find(next).is_none());
-        // A directive whose feature Ochre lacks is accepted only with its default value.
-        if !find(name).is_some_and(|it| it.missing_feature.is_empty() || value == Some(&it.default))
-        {
+        // A switch may stand without a value.
+        let value = value.map_or("yes", String::as_str).as_bytes();
+        if find(name).is_none_or(|id| try_value(id, argument_value(id, value)).is_err()) {
             refused_arguments.push(name.as_str());
         }
     }
@@ -214,29 +220,19 @@ fn refused_arguments<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
 fn arguments_of_modules_are_known_by_their_directives() {
     let line = "NOGC DEFAULT_DIALECT 2 MINSTEMLEN 4 MULTI_TEXT_SLOP 5 NOTHING 1";
     let words = Vec::from_iter(line.split(' ').map(String::from));
-    assert_eq!(refused_arguments("search-", &words), ["NOTHING"]);
+    assert_eq!(refused_arguments("search-", &words), ["MULTI_TEXT_SLOP", "NOTHING"]);
 }
 
 fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
     let mut unknown = BTreeSet::new();
     for (name, value) in pairs(&connection.ask_line("CONFIG GET *")?) {
         let name = string(name);
-        let value = string(value);
-        let size = parse_memory(value.as_bytes());
-        let is = |default: &str| {
-            default.eq_ignore_ascii_case(&value)
-                || size.is_some() && size == parse_memory(default.as_bytes())
+        let Some((_, id)) = ochre_config::table::find(name.as_bytes()) else {
+            unknown.insert(name);
+            continue;
         };
-
-        match OCHRE.directives.get(&name) {
-            Some(it) if !it.missing_feature.is_empty() && !is(&it.default) => {
-                findings.problems.insert(format!(
-                    "The directive {name} is set, and needs what Ochre lacks: {}",
-                    it.missing_feature
-                ));
-            }
-            Some(_) => {}
-            None => drop(unknown.insert(name)),
+        if let Err(objection) = try_value(id, value.bytes().unwrap_or_default()) {
+            findings.problems.insert(format!("The directive {name} {objection}"));
         }
     }
 
@@ -258,9 +254,19 @@ fn has_command(name: &str) -> bool {
 }
 
 fn users(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    let commands = CommandNames::new();
     for user in connection.ask_line("ACL LIST")?.items().unwrap_or_default().iter().map(string) {
         let name = user.split(' ').nth(1).unwrap_or_default();
-        let allowed = user.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix('+'));
+        // A pattern has no blank, but may have parentheses.
+        let words = user.split(' ').skip(2).map(|word| word.trim_matches(['(', ')']));
+        let rules = words.filter(|word| word.starts_with(['+', '-']));
+        for rule in rules.clone().filter(|rule| commands.try_rule(rule).is_err()) {
+            findings
+                .problems
+                .insert(format!("The user {name} has the rule {rule}, which Ochre refuses"));
+        }
+
+        let allowed = rules.filter_map(|rule| rule.strip_prefix('+'));
         let is_known = |rule: &&str| match rule.strip_prefix('@') {
             Some(category) => {
                 category == "all" || OCHRE.categories.iter().any(|known| known == category)

@@ -199,3 +199,19 @@ fn the_recall_of_a_vector_set_is_measured() {
     cli(&server, options).ends(0, &["Total queries:   20", "Max recall:      100.00%"]);
     cli(&server, "--vset-recall none").ends(1, &["Cannot get dimension for key none"]);
 }
+
+#[test]
+#[ignore = "needs a peer: cargo xtask ci peers"]
+fn the_check_tries_the_values_of_the_peer() {
+    let server = Server::start(&Program::Redis("redis88"), &[]);
+    let check = || cli(&server, &format!("--switch-check {}", address(&server)));
+    let mut client = server.client();
+    client.ok("CONFIG SET notify-keyspace-events KEoc save '60 1' maxmemory-clients 10%");
+    client.ok("ACL SETUSER app ~(a) +@all -@dangerous '(+select|0 -config|set)'");
+    check().ends(0, &["Nothing was found"]);
+
+    let server = Server::start(&Program::Redis("redis-stack"), &[]);
+    server.client().ok("FT.CONFIG SET MINSTEMLEN 2");
+    let run = cli(&server, &format!("--switch-check {}", address(&server)));
+    run.ends(1, &["The search option MINSTEMLEN is set, and needs what Ochre lacks"]);
+}
