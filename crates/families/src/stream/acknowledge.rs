@@ -74,7 +74,10 @@ fn xackdel(ctx: &mut Ctx<'_>) -> Result {
                 return Deleted::Absent;
             }
             released.entry(group.into()).or_default().push(*id);
-            stream.delete_with(*id, references, &mut released)
+            match stream.delete_with(*id, references, &mut released) {
+                Deleted::Absent => Deleted::Acknowledged,
+                other => other,
+            }
         };
         Ok(Vec::from_iter(ids.iter().map(delete)))
     })?;

@@ -72,7 +72,7 @@ fn xdel(ctx: &mut Ctx<'_>) -> Result {
 fn code(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Absent => -1,
-        Deleted::Gone => 1,
+        Deleted::Gone | Deleted::Acknowledged => 1,
         Deleted::Referenced => 2,
     }
 }

@@ -23,7 +23,8 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
         input.string_into(&mut bytes)?;
         let block = Block::from_listpack(id_of(master), &bytes)
             .ok_or(LoadError::Corrupt("block of a stream"))?;
-        if !stream.push_block(block) {
+        // XTRIM of Redis and Valkey can leave a block that has only deleted entries.
+        if block.live() > 0 && !stream.push_block(block) {
             return Err(LoadError::Corrupt("stream: blocks out of order"));
         }
     }

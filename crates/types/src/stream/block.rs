@@ -401,7 +401,7 @@ impl Block {
     }
 
     /// Parses a Redis listpack into a block. Validates counts, fields, ID order and backward links;
-    /// `None` if any is invalid.
+    /// `None` if any is invalid. All entries may be deleted ones.
     pub fn from_listpack(master: StreamId, bytes: &[u8]) -> Option<Self> {
         let elements = listpack::unframe(bytes)?;
         let (live, at) = listpack::read_int(elements, 0)?;
@@ -448,6 +448,6 @@ impl Block {
         }
 
         let counted = i64::from(block.live) == live && i64::from(block.dead) == dead;
-        (zero == 0 && counted && block.live > 0).then_some(block)
+        (zero == 0 && counted && last.is_some()).then_some(block)
     }
 }

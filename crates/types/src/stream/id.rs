@@ -72,8 +72,9 @@ impl StreamId {
     }
 }
 
-/// Parses a decimal number; leading zeros are allowed, as in Redis and Valkey.
+/// Parses a decimal number; a plus sign and leading zeros are allowed, as in Redis and Valkey.
 fn number(text: &[u8]) -> Option<u64> {
+    let text = text.strip_prefix(b"+").unwrap_or(text);
     if text.is_empty() || text.len() > 100 {
         return None;
     }

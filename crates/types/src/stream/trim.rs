@@ -67,6 +67,8 @@ pub enum Deleted {
     Absent,
     /// The entry was deleted.
     Gone,
+    /// The entry does not exist, but was still pending, and has been acknowledged.
+    Acknowledged,
     /// The entry was kept because a group still needs it.
     Referenced,
 }

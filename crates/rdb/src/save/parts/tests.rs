@@ -26,6 +26,13 @@ fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
         }
     }
     encoder.end(&mut out);
+    // A payload has no aux fields.
+    while out[0] == crate::format::opcode::AUX {
+        let mut field = crate::load::Input::of_slice(&out[1..]);
+        field.skip_string().and_then(|()| field.skip_string()).unwrap();
+        let end = field.offset() as usize;
+        out.drain(..=end);
+    }
     // Remove the empty key between the type and the value.
     assert_eq!(out.remove(1), 0);
     let version = if out[0] == kind::HASH_EXPIRY { 12 } else { dialect.version() };

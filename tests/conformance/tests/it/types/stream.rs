@@ -350,3 +350,18 @@ fn xread_with_a_plus_returns_the_last_entry() {
         "#,
     );
 }
+
+#[test]
+fn an_id_may_have_a_plus_sign() {
+    check("XADD s +5 f v\nXADD s +6-+1 f v\nXADD s ++7 f v\nXRANGE s +6 +");
+}
+
+#[test]
+fn a_block_of_deleted_entries_in_a_payload_of_redis_is_left_out() {
+    let mut pair = crate::recorded_pair(&ochre_testkit::Program::Redis("redis8"), &[]);
+    pair.script("XADD s 1 f v\nXADD s 2 f v\nXDEL s 2\nXTRIM s MINID 2");
+    let [_, payload] = pair.ask(&["DUMP", "s"]);
+    pair.run(&[&b"RESTORE"[..], b"copy", b"0", payload.bytes().unwrap()], &[]);
+    pair.script("XLEN copy\nXADD copy 2 f v\nXADD copy 3 f v\nXRANGE copy - +");
+    pair.finish();
+}

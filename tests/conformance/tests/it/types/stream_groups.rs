@@ -455,3 +455,19 @@ fn a_restart_changes_no_counter_or_time_of_a_stream() {
         assert_eq!(facts_of_stream(&mut client), before);
     }
 }
+
+#[test]
+fn acknowledging_a_deleted_entry_succeeds() {
+    check(
+        "XADD s 1 f v
+        XADD s 2 f v
+        XADD s 3 f v
+        XGROUP CREATE s g 0
+        XREADGROUP GROUP g c STREAMS s >
+        XDEL s 1 2 3
+        XACKDEL s g KEEPREF IDS 2 1 1
+        XACKDEL s g DELREF IDS 1 2
+        XACKDEL s g ACKED IDS 1 3
+        XPENDING s g",
+    );
+}
