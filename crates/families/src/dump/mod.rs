@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ochre_base::clock::UnixTime;
-use ochre_base::compat::Readers;
+use ochre_base::compat::{Compat, Readers};
 use ochre_base::token;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
@@ -358,6 +358,12 @@ fn load_payload(payload: &[u8], env: &Env<'_>) -> Result<LoadedValue> {
         ochre_rdb::restore
     };
     check_version(payload, server)?;
+    // Only Redis 8 takes a payload without a checksum from a client.
+    let needs_checksum =
+        env.compat != Compat::Redis8 && !env.is_replayed && !server.skips_checksums();
+    if needs_checksum && !ochre_rdb::dump::has_checksum(payload) {
+        return Err(BAD_FOOTER);
+    }
 
     token::stoppable(|| restore(payload, env.limits))?.map_err(|error| {
         let RestoreError::Value(why) = error else { return BAD_FOOTER };

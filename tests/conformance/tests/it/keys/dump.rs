@@ -517,7 +517,7 @@ fn small_values_with_long_elements_are_encoded_as_in_redis_and_valkey() {
 /// A refused payload is logged. Checksum validation can be skipped on request.
 #[test]
 fn a_refused_payload_is_logged() {
-    let server = debug_server(&[]);
+    let server = debug_server(&["--compat", "redis-7.2"]);
     let mut client = server.client();
     // A quicklist of one node, which is a ziplist of garbage; version 9, no checksum.
     let payload: &[u8] = b"\x0E\x01\x04AAAA\x09\x00\0\0\0\0\0\0\0\0";
