@@ -236,10 +236,8 @@ fn resume_service(engine: &Engine, stage: &mut Option<Stage>) {
 fn promote_replica(engine: &'static Engine, end: u64) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let linked = engine.replicas.all();
-    // `cluster-replica-no-failover` forbids automatic failovers only, so such replicas come last.
-    let mut candidates: Vec<_> = view.replicas(&view.me().id).collect();
-    candidates.sort_by_key(|node| node.no_failover);
-    for node in candidates {
+    // The operator has not chosen the replica, so `cluster-replica-no-failover` applies.
+    for node in view.replicas(&view.me().id).filter(|node| !node.no_failover) {
         let has_caught_up = linked.iter().any(|replica| {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
