@@ -112,7 +112,7 @@ impl Resident {
         let (answers, answered) = channel();
         let desk = Arc::<Desk>::default();
         let proxy = Proxy { requests: outgoing, answers: answered, desk: Arc::clone(&desk) };
-        ochre_os::thread::spawn("ochre-functions", move || serve(&state, &incoming, proxy))?;
+        ochre_os::thread::spawn("functions", move || serve(&state, &incoming, proxy))?;
         Ok(Self { orders, requests, answers, desk, used_bytes: 0 })
     }
 

@@ -5,6 +5,7 @@
 //!
 //! Source: "Functions" of the Redis documentation; redis-server 7.0.15.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ochre_base::glob;
@@ -234,6 +235,11 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Err(ReplyError::new(format!("ERR Library '{name}' already exists")));
     }
     let library = local::with(cx, |local, cx| build(cx, local, source))?;
+    // FCALL ignores case, so it would reach only one of two such functions. A stored library must load.
+    let names = library.functions.iter().map(|function| function.name.to_ascii_lowercase());
+    if BTreeSet::from_iter(names).len() < library.functions.len() && !cx.worker.is_replaying() {
+        return Err(ReplyError::fixed("ERR The names of two functions differ only in case"));
+    }
     commit(cx, args, |libraries| libraries.add(library, replace).map_err(ReplyError::new))?;
     cx.reply().bulk(name);
     Ok(())

@@ -276,3 +276,13 @@ fn an_operator_sees_which_runs_are_exclusive_and_why() {
         format!(r#"[["function", "f", "exclusive_runs", (int) 1, "reason", "{reason}"]]"#)
     );
 }
+
+#[test]
+fn two_functions_whose_names_differ_only_in_case_are_refused() {
+    let server = Server::ochre(&[]);
+    let code = load(
+        "redis.register_function('f', function() end) redis.register_function('F', function() end)",
+    );
+    let reply = reply_text(&mut server.client(), &["FUNCTION", "LOAD", &code]);
+    assert!(reply.contains("differ only in case"), "{reply}");
+}
