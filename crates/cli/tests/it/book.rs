@@ -64,7 +64,10 @@ fn follow_block(page: &Path, block: &str, port: u16) {
             if outputs.insert(format!("{ran:?}")) {
                 println!("$ {line}\n{}{}", ran.output, ran.errors);
             }
-            ran.code == Some(0) && shown.lines().all(|line| has_line(&ran.output, line))
+            // The page allows keys that change all the time, for which a comparison ends with 2.
+            let has_passed =
+                ran.code == Some(0) || ran.code == Some(2) && line.contains("--compare");
+            has_passed && shown.lines().all(|line| has_line(&ran.output, line))
         });
     }
 }
