@@ -132,7 +132,12 @@ pub(super) const ROWS: &[Directive] = &[
     .immutable(),
     row("ignore-warnings", Kind::Text, "", "Names of the startup warnings to suppress.")
         .inert("the named warnings are never raised"),
-    row("locale-collate", Kind::Text, "", "Locale for string comparison in SORT.")
+    row(
+        "locale-collate",
+        Kind::Choice(&[("", 0), ("C", 1), ("POSIX", 2), ("C.UTF-8", 3), ("C.utf8", 4)]),
+        "",
+        "Locale for string comparison in SORT and Lua. Only those with the order of bytes are accepted.",
+    )
         .inert("texts are compared byte by byte"),
     row("disable-thp", Kind::Bool, "yes", "Disable transparent huge pages for the process.")
         .immutable()

@@ -118,8 +118,13 @@ impl<'a> QueryOptions<'a> {
             "PAYLOAD" => self.payload = args.word("PAYLOAD")?,
             "WITHCOUNT" => self.counts = Some(true),
             "WITHOUTCOUNT" => self.counts = Some(false),
-            // There is one expander.
-            "EXPANDER" => drop(args.word("EXPANDER")?),
+            "EXPANDER" => {
+                if keyword(args.word("EXPANDER")?) != "DEFAULT" {
+                    return Err(error!(
+                        "Only EXPANDER DEFAULT is supported. VERBATIM expands nothing"
+                    ));
+                }
+            }
             _ => {
                 let at = args.position() - first;
                 return Err(error!(

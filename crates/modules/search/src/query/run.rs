@@ -354,6 +354,11 @@ impl<'a> Run<'a> {
             contents,
             average_len,
             compat: self.wanted.compat,
+            frequency_cap: if self.index.schema.options.contains(&"NOFREQS") {
+                1
+            } else {
+                u32::MAX
+            },
             payload: &self.wanted.payload,
         })
     }

@@ -111,6 +111,8 @@ pub(super) struct Rating<'a> {
     pub(super) contents: &'a Contents,
     pub(super) average_len: f64,
     pub(super) compat: Compat,
+    /// The most that a term's frequency counts: 1 under NOFREQS.
+    pub(super) frequency_cap: u32,
     /// The query's PAYLOAD.
     pub(super) payload: &'a [u8],
 }
@@ -199,7 +201,7 @@ impl Rating<'_> {
     fn sum(&self, node: &Matcher<'_>, doc: &Doc, note: &mut impl Note) -> f64 {
         let (term, frequency) = match &node.kind {
             Kind::Term { text, reader, idf, .. } => {
-                (Some((*text, *idf)), reader.posting().frequency)
+                (Some((*text, *idf)), reader.posting().frequency.min(self.frequency_cap))
             }
             Kind::All(_) => (self.scorer.is_standard().then_some((&b"*"[..], 1.0)), 1),
             Kind::Ids { frequency, .. } => (None, *frequency),

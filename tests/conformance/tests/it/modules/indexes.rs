@@ -363,6 +363,9 @@ fn a_directive_that_changes_results_works_or_is_refused() {
         assert_eq!(client.shown("FT.SEARCH i one WITHSCORES"), named, "{scorer}");
     }
 
+    run(&mut client, "FT.SEARCH i one EXPANDER DEFAULT;CONFIG SET locale-collate C");
+    assert!(client.line("FT.SEARCH i one EXPANDER PHONETIC").error().is_some());
+
     client.ok("CONFIG SET search-cursor-max-idle 1");
     let page = client.line("FT.AGGREGATE i * WITHCURSOR COUNT 1");
     assert_ne!(page.items().unwrap()[1].integer(), Some(0));
@@ -378,7 +381,21 @@ fn a_directive_that_changes_results_works_or_is_refused() {
         "search-multi-text-slop 1",
         "search-friso-ini friso.ini",
         "search-ext-load extension.so",
+        "locale-collate en_US.UTF-8",
     ] {
         assert!(client.line(&format!("CONFIG SET {setting}")).error().is_some(), "{setting}");
     }
+}
+
+#[test]
+fn an_index_without_frequencies_counts_each_word_once() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        "FT.CREATE i NOFREQS SCHEMA text TEXT
+        HSET a text 'one one one one two'
+        HSET b text 'one one two'
+        FT.SEARCH i one NOCONTENT WITHSCORES SCORER TFIDF
+        FT.SEARCH i one NOCONTENT WITHSCORES SCORER DISMAX",
+    );
+    pair.finish();
 }
