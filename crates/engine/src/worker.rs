@@ -129,12 +129,19 @@ pub enum Source {
 pub(crate) struct ReplayOutcome {
     /// Number of commands that ran.
     pub(crate) count: usize,
-    /// The error that aborts the replay of a file, if any.
-    pub(crate) refusal: Option<String>,
+    /// The error that aborts the replay of a file, if any, with its command's index.
+    pub(crate) refusal: Option<(usize, String)>,
     /// The error of the last command, if it failed.
     pub(crate) error: Option<String>,
     /// In a lane: the pushes that wait for the end of the window, each with its command's index.
     pub(crate) deferred: Vec<(usize, Box<Pushes>)>,
+}
+
+impl ReplayOutcome {
+    /// Aborts the replay for the running command, unless an earlier one has.
+    pub(crate) fn refuse(&mut self, text: String) {
+        self.refusal.get_or_insert((self.count, text));
+    }
 }
 
 /// A call that was answered with an error, for the statistics.

@@ -76,8 +76,8 @@ impl Replay {
         let done = parallel.process(cx, parser, bytes);
 
         let at = self.worker.replay_outcome.count;
-        if let Some(reason) = self.worker.replay_outcome.refusal.take() {
-            return Err(Refusal { at: at - 1, reason });
+        if let Some((at, reason)) = self.worker.replay_outcome.refusal.take() {
+            return Err(Refusal { at, reason });
         }
         if done.broken || done.consumed != bytes.len() {
             return Err(Refusal { at, reason: "the command cannot be parsed".to_owned() });

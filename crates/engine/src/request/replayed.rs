@@ -91,7 +91,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let is_skipped = (is_replica && engine.loading.is_on())
         || (engine.loading.skips_unloadable() && !selects(row));
     if cx.worker.source == Source::File && stops(row, refused, error) && !is_skipped {
-        cx.worker.replay_outcome.refusal.get_or_insert(text);
+        cx.worker.replay_outcome.refuse(text);
         return;
     }
 
@@ -128,7 +128,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         group::with(engine, Machine::diverge);
         let is_member = engine.group.has_group_data();
         if is_member && is_primarys {
-            cx.worker.replay_outcome.refusal.get_or_insert(text);
+            cx.worker.replay_outcome.refuse(text);
         }
 
         engine.host.log(if is_member {

@@ -123,8 +123,8 @@ impl LaneThread {
 pub(super) struct Outcome {
     /// The deferred pushes in the stream's order, each with the offset of its record.
     pub(super) deferred: Vec<(usize, Box<Pushes>)>,
-    /// The error after which nothing more may be applied, if any.
-    pub(super) refusal: Option<String>,
+    /// The first error after which nothing more may be applied, with its command's index in the window.
+    pub(super) refusal: Option<(usize, String)>,
 }
 
 /// The lanes of one stream. They are created for the first window.
@@ -182,13 +182,23 @@ impl Lanes {
         self.lanes.iter().map(|lane| lane.busy_ns).sum()
     }
 
+    fn first_refusal(&self) -> Option<(usize, String)> {
+        let refusals = self.lanes.iter().filter_map(|lane| {
+            let (index, text) = lane.worker.replay_outcome.refusal.as_ref()?;
+            let offset = lane.offsets[*index];
+            let before = |lane: &Lane| lane.offsets.partition_point(|other| *other < offset);
+            let in_record = index - before(lane);
+            Some((self.lanes.iter().map(before).sum::<usize>() + in_record, text.clone()))
+        });
+        refusals.min()
+    }
+
     pub(super) fn take_outcome(&mut self) -> Outcome {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome { refusal: self.first_refusal(), ..Outcome::default() };
         for lane in &mut self.lanes {
             let own = std::mem::take(&mut lane.worker.replay_outcome);
             let place = |(index, pushes): (usize, _)| (lane.offsets[index], pushes);
             outcome.deferred.extend(own.deferred.into_iter().map(place));
-            outcome.refusal = outcome.refusal.or(own.refusal);
         }
 
         outcome.deferred.sort_by_key(|(offset, _)| *offset);

@@ -176,7 +176,8 @@ impl ParallelApply {
         }
 
         cx.session.close_after_reply = outcome.refusal.is_some();
-        cx.worker.replay_outcome.refusal = outcome.refusal;
+        let own = &mut cx.worker.replay_outcome;
+        own.refusal = outcome.refusal.map(|(index, text)| (own.count + index, text));
     }
 }
 

@@ -138,6 +138,8 @@ fn replayed(
 #[test]
 fn parallel_replay_gives_the_data_of_sequential_replay() {
     let engine = server();
+    // Many of the random writes fail.
+    engine.loading.set_skips_unloadable(true);
     let mut digests = BTreeSet::new();
     let seeds = (0..24).step_by(cases::stride());
     for seed in seeds.clone() {
@@ -168,6 +170,10 @@ fn parallel_replay_of_a_torn_file_stops_at_the_same_offset() {
     let bytes = file(&mut rng, 1500, 50, 6);
     for _ in 0..cases::count(60) {
         let end = rng.below(bytes.len() as u64) as usize;
+        // Both stop at the first write that fails, or skip each.
+        engine.loading.set_skips_unloadable(false);
+        assert_eq!(replayed(engine, &bytes[..end], 3).0, replayed(engine, &bytes[..end], 1).0);
+        engine.loading.set_skips_unloadable(true);
         let one = replayed(engine, &bytes[..end], 1);
         assert_eq!(replayed(engine, &bytes[..end], 3), one, "cut at {end}");
         // Change one byte: usually corruption, sometimes just a different value.
