@@ -34,6 +34,11 @@ fn fixture() -> TempDir {
     fixture_at(VERSIONS[0])
 }
 
+/// Starts a server on the files of a member, outside its group.
+fn alone(dir: &TempDir, options: &[&str]) -> Server {
+    dir.server(&[options, &["--min-sync-replicas", "0"]].concat())
+}
+
 /// Runs the commands from which a fixture was made.
 fn fill(server: &Server, fixture: &TempDir) {
     let mut client = server.client();
@@ -78,7 +83,7 @@ fn the_data_of_each_versions_member_loads() {
     for (version, is_aof) in VERSIONS.iter().flat_map(|it| [(it, "no"), (it, "yes")]) {
         println!("{version}, appendonly {is_aof}");
         let dir = fixture_at(version);
-        assert_whole(&dir.server(&["--appendonly", is_aof]), &dir);
+        assert_whole(&alone(&dir, &["--appendonly", is_aof]), &dir);
     }
 }
 
@@ -148,7 +153,7 @@ fn a_group_with_peers_elects_again_from_its_files() {
 #[test]
 fn the_roles_of_an_acl_file_keep_their_rights() {
     let dir = fixture_at("40ac5893");
-    let server = dir.server(&["--aclfile", "roles.acl"]);
+    let server = alone(&dir, &["--aclfile", "roles.acl"]);
     let mut client = server.client();
 
     client.ok("AUTH ann secret");
@@ -194,14 +199,17 @@ fn a_sentinel_and_a_cluster_node_of_each_version_keep_their_peers() {
     }
 }
 
-/// All files under `dir`, except the log and lock files.
+/// All files under `dir`, except the log, lock files and the mark `sync.on`, which hold no data.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files(&path));
-        } else if !path.ends_with("log") && path.extension().is_none_or(|it| it != "lock") {
+        } else if !path.ends_with("log")
+            && !path.ends_with("sync.on")
+            && path.extension().is_none_or(|it| it != "lock")
+        {
             found.insert(path.clone(), fs::read(path).unwrap());
         }
     }
@@ -252,7 +260,7 @@ fn a_complete_leftover_goes_once_the_aof_has_loaded() {
     let dir = fixture();
     fs::rename(dir.join("dump.rdb"), dir.join(LEFTOVER)).unwrap();
 
-    let _server = dir.server(&["--appendonly", "yes"]);
+    let _server = alone(&dir, &["--appendonly", "yes"]);
     wait_until("it is removed", || !dir.join(LEFTOVER).exists());
 }
 
@@ -261,7 +269,7 @@ fn an_operators_copy_stays_although_the_aof_has_loaded() {
     let dir = fixture();
     fs::copy(dir.join("dump.rdb"), dir.join("temp-270103.rdb")).unwrap();
 
-    let server = dir.server(&["--appendonly", "yes"]);
+    let server = alone(&dir, &["--appendonly", "yes"]);
     wait_until("it has loaded", || server.log().contains("Ready to accept"));
     assert!(dir.join("temp-270103.rdb").exists());
 }
@@ -269,14 +277,14 @@ fn an_operators_copy_stays_although_the_aof_has_loaded() {
 #[test]
 fn a_complete_leftover_stays_beside_an_outdated_aof() {
     let dir = fixture();
-    let mut server = dir.server(&["--appendonly", "yes"]);
+    let mut server = alone(&dir, &["--appendonly", "yes"]);
     for line in ["CONFIG SET appendonly no", "SET k v", "SAVE"] {
         assert_eq!(server.client().shown(line), "OK");
     }
     server.kill();
     fs::copy(dir.join("dump.rdb"), dir.join(LEFTOVER)).unwrap();
 
-    let server = dir.server(&["--appendonly", "yes"]);
+    let server = alone(&dir, &["--appendonly", "yes"]);
     wait_until("it has loaded", || server.log().contains("Ready to accept"));
     assert!(dir.join(LEFTOVER).exists());
 }
