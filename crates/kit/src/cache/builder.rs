@@ -187,7 +187,7 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
     /// Loads only keys of this set, so that requests for nonexistent keys do not reach the source.
     /// The set is a Bloom filter on the server, which one process rebuilds from `all` every hour.
     /// [`Cache::update`] and [`Cache::put`] add their keys; rows that other programs insert are
-    /// hidden until the next rebuild.
+    /// hidden until the next rebuild. The streams are `'static`, because a task of its own reads them.
     pub fn known_keys<S: Stream<Item = K> + Send + 'static>(
         mut self,
         all: impl Fn() -> S + Send + Sync + 'static,
