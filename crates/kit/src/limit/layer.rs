@@ -31,9 +31,9 @@ impl Limiter {
 type KeyOf<B> = Arc<dyn Fn(&Request<B>) -> String + Send + Sync>;
 
 /// Puts a [`Limiter`] in front of services; made by [`Limiter::layer`].
+/// The type of the request's body is a parameter, so that the key can be made of the whole request.
 ///
 /// # Examples
-/// The type of the request's body is a parameter, so that the key can be made of the whole request.
 /// ```
 /// use ochre_kit::Quota;
 ///
