@@ -123,7 +123,7 @@ fn a_slow_script_on_an_indexed_hash_delays_only_the_queries_of_its_index() {
     await_command(&mut client, "eval");
     let all = format!("FT.SEARCH b * RETURN 1 kind LIMIT 0 {DOCUMENTS} TIMEOUT 0");
     assert_eq!(total(&client.line(&all)), DOCUMENTS);
-    let waiting = send_queries(&server, "FT.SEARCH a two");
+    let waiting = send_queries(&server, "FT.SEARCH a two TIMEOUT 0");
     assert_eq!(total(&client.line(&all)), DOCUMENTS);
     run(&mut client, "SUBSCRIBE end");
     assert!(scripted.reply().is_null());
