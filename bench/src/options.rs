@@ -89,7 +89,7 @@ impl Options {
                 Long("ochre") => ochre = Some(PathBuf::from(args.value()?)),
                 Long("pairs") => options.pairs = options.noted("--pairs", &mut args)?.parse()?,
                 Long("seconds") => {
-                    options.seconds = options.noted("--seconds", &mut args)?.parse()?
+                    options.seconds = options.noted("--seconds", &mut args)?.parse()?;
                 }
                 Long("only") => {
                     let names = options.noted("--only", &mut args)?;

@@ -28,6 +28,15 @@ pub const DEFAULT_THREADS_MAX: usize = 16;
 
 const MAXMEMORY: Id = id("maxmemory");
 const RDB_COMPRESSION: Id = id("rdbcompression");
+const URLS: [Id; 2] = [id("backup-url"), id("restore-url")];
+
+fn has_password(url: &Value) -> bool {
+    let Value::Text(url) = url else { return false };
+    let url = String::from_utf8_lossy(url);
+    let user = url.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
+    // A secret key may have a slash, but the name before it has none.
+    user.and_then(|(user, _)| user.split_once(':')).is_some_and(|(name, _)| !name.contains('/'))
+}
 
 /// The directives with a password, each with the directive that names a file in its place.
 pub const PASSWORD_FILES: [(Id, Id); 2] =
@@ -228,11 +237,16 @@ impl Config {
             Status::Live if id == RDB_COMPRESSION && matches!(value, Value::Int(3..)) => {
                 Ok(Some(Notice { id, reason: "snapshots are compressed as with `yes`" }))
             }
+            // The log and INFO show these URLs.
+            Status::Live if URLS.contains(&id) && has_password(value) => {
+                Err("a URL takes no password. Credentials come from the environment".into())
+            }
             Status::Live => Ok(None),
             Status::Inert(reason) => Ok(Some(Notice { id, reason })),
-            Status::Later(part) => {
-                Err(format!("only the default is supported yet: {part} would be needed").into())
-            }
+            Status::Later(part) => Err(format!(
+                "only the default is supported yet: {part} would be needed. Remove this directive"
+            )
+            .into()),
         }
     }
 

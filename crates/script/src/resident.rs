@@ -265,7 +265,7 @@ impl Home {
         let known = self.functions.get(name);
         if known.is_none_or(|(facts, _)| facts.as_ptr() != Arc::as_ptr(&job.function)) {
             self.functions.retain(|_, (facts, _)| facts.strong_count() > 0);
-            let (_, code) = shebang::library(&job.library.code).map_err(|text| text.to_string())?;
+            let (_, code) = shebang::library(&job.library.code)?;
             for loaded in self.vm.load_library(code)? {
                 if let Some(facts) = job.library.functions.iter().find(|it| it.name == loaded.name)
                 {

@@ -17,7 +17,7 @@ passwordSecret: ""
 nodeSecret: ""
 
 # Further ACL users, each with its rules and a Secret like passwordSecret:
-#   shop: {rules: "~shop:* +@read +@write +@connection -@dangerous", passwordSecret: shop-password}
+#   shop: {rules: "~shop:* +@read +@write +@connection -function -@dangerous", passwordSecret: shop-password}
 users: {}
 
 tls:

@@ -106,7 +106,7 @@ class Release:
         self.core = f"/api/v1/namespaces/{name}"
 
         resources = {"requests": {"cpu": "10m", "memory": "256Mi"}, "limits": {"cpu": "2", "memory": "256Mi"}}
-        shop = {"rules": "~shop:* +@read +@write +@connection -@dangerous", "passwordSecret": "shop"}
+        shop = {"rules": "~shop:* +@read +@write +@connection -function -@dangerous", "passwordSecret": "shop"}
         usual = {"image": {"tag": "1"}, "passwordSecret": "clients", "nodeSecret": "nodes", "resources": resources, "users": {"shop": shop}}
         self.history = [merged(usual, values)]
         self.mode, self.is_cache = self.values["mode"], "cache" in values.get("group", {})

@@ -253,7 +253,10 @@ fn promote_replica(engine: &'static Engine, end: u64) {
             }
         }
     }
-    engine.host.log("Unable to find a replica to perform the auto failover on shutdown.");
+    engine.host.log(
+        "Unable to find a replica to perform the auto failover on shutdown. Each lags, or has \
+         cluster-replica-no-failover. To promote one, run CLUSTER FAILOVER FORCE on it.",
+    );
 }
 
 /// Asks a replica to take over. Uses the replication stream if all replicas support that, as Valkey

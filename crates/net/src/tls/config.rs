@@ -46,6 +46,8 @@ pub struct Connector {
     /// The name that is sent to the server (SNI), and verified if `verifies_host` is set.
     pub(super) name: Option<ServerName<'static>>,
     pub(super) verifies_host: bool,
+    /// The certificate that this connector presents may identify only a server.
+    is_server_only: bool,
 }
 
 /// A built configuration with notices for the operator.
@@ -63,6 +65,12 @@ pub enum ConfigError {
     /// `tls-cert-file` is not set.
     #[error("No tls-cert-file configured!")]
     NoCertificate,
+    /// The certificate lacks the purpose `clientAuth`.
+    #[error(
+        "The cluster bus needs a certificate that may identify a client, and this one is limited to \
+         servers. Set tls-client-cert-file and tls-client-key-file."
+    )]
+    ServerOnly,
     /// `tls-key-file` is not set.
     #[error("No tls-key-file configured!")]
     NoKey,
@@ -205,6 +213,11 @@ impl Connector {
         Self::build(options, false)
     }
 
+    /// Fails if a peer that demands a certificate would refuse this connector's for its purpose.
+    pub fn check_purpose(&self) -> Result<(), ConfigError> {
+        if self.is_server_only { Err(ConfigError::ServerOnly) } else { Ok(()) }
+    }
+
     /// Sends `name` to the server (SNI).
     pub fn with_name(self, name: &str) -> Result<Self, ConfigError> {
         Ok(Self { name: Some(ServerName::try_from(name.to_owned()).map_err(other)?), ..self })
@@ -248,17 +261,24 @@ impl Connector {
             allowed.notices.push(line.to_owned());
         }
 
+        let mut is_server_only = false;
         let config = match pair {
             (Some(cert), Some(key), pass) => {
                 let key = certified_key(cert, key, pass, options, &allowed.provider)?;
+                is_server_only =
+                    key.cert.first().is_some_and(|der| super::subject::is_server_only(der));
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
             }
             (Some(_), None, _) => return Err(ConfigError::NoKey),
             (None, _, _) => builder.with_no_client_auth(),
         };
 
-        let made =
-            Self { config: Arc::new(config), name: None, verifies_host: options.verifies_host };
+        let made = Self {
+            config: Arc::new(config),
+            name: None,
+            verifies_host: options.verifies_host,
+            is_server_only,
+        };
         Ok(Made { made, notices: allowed.notices })
     }
 }

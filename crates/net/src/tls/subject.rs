@@ -7,8 +7,8 @@
 
 use x509_cert::certificate::{CertificateInner, Raw};
 use x509_cert::der::Decode;
-use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
 
 /// The `Raw` profile also accepts the overlong serial numbers that some authorities issue.
 pub(super) type Certificate = CertificateInner<Raw>;
@@ -37,6 +37,17 @@ pub fn uris(der: &[u8]) -> Vec<Vec<u8>> {
     names.iter().filter_map(uri).collect()
 }
 
+/// Whether a certificate lists its purposes, and identifying a client is not among them.
+pub(super) fn is_server_only(der: &[u8]) -> bool {
+    const CLIENT_AUTH: &str = "1.3.6.1.5.5.7.3.2";
+    let Ok(certificate) = Certificate::from_der(der) else { return false };
+    let Ok(Some((_, ExtendedKeyUsage(purposes)))) = certificate.tbs_certificate().get_extension()
+    else {
+        return false;
+    };
+    !purposes.iter().any(|purpose| purpose.to_string() == CLIENT_AUTH)
+}
+
 /// The end of a certificate's validity, in Unix seconds. `der` is the encoded certificate.
 pub fn expiry_s(der: &[u8]) -> Option<i64> {
     let not_after = Certificate::from_der(der).ok()?.tbs_certificate().validity().not_after;
@@ -61,6 +72,19 @@ mod tests {
                 bent[at] ^= flip;
                 drop((common_name(&bent), uris(&bent)));
             }
+        }
+    }
+
+    #[test]
+    fn a_certificate_is_for_servers_only_if_its_purposes_say_so() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+        for (purposes, expected) in
+            [(vec![], false), (vec![ServerAuth], true), (vec![ServerAuth, ClientAuth], false)]
+        {
+            let mut params = rcgen::CertificateParams::default();
+            params.extended_key_usages = purposes;
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(is_server_only(certificate.der()), expected);
         }
     }
 

@@ -100,7 +100,7 @@ impl Walk {
         for statement in statements {
             match statement {
                 Statement::Local(_, values) | Statement::Evaluate(values) => {
-                    self.list(values, 0)?
+                    self.list(values, 0)?;
                 }
                 Statement::Assign(targets, values) => {
                     targets.iter().try_for_each(|target| self.target(target))?;
@@ -110,7 +110,7 @@ impl Walk {
                 Statement::ForIn(..) if self.first_own.is_none() => return Err(b""),
                 Statement::ForIn(_, header) => match &header[..] {
                     [Expression::Suffixed(base, suffixes)] => {
-                        self.chain(base, suffixes, 0, true)?
+                        self.chain(base, suffixes, 0, true)?;
                     }
                     _ => self.list(header, 0)?,
                 },

@@ -106,7 +106,11 @@ fn build(
         both.bus = Some(noted(Acceptor::new(&options)?, notices));
     }
     if wanted.connector {
-        both.connector = Some(noted(Connector::new(options)?, notices));
+        let connector = noted(Connector::new(options)?, notices);
+        if wanted.bus {
+            connector.check_purpose()?;
+        }
+        both.connector = Some(connector);
     }
     Ok(both)
 }

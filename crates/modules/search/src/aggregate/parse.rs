@@ -69,7 +69,7 @@ impl<'a> Steps<'a> {
                 "ADDSCORES" => steps.adds_scores = true,
                 "WITHCURSOR" => {
                     steps.paging =
-                        Some(cursor_options(&mut args, options.settings.cursor_idle_max_ms)?)
+                        Some(cursor_options(&mut args, options.settings.cursor_idle_max_ms)?);
                 }
                 // The results of FT.HYBRID are in the order of their scores anyway.
                 "NOSORT" => {}

@@ -18,8 +18,8 @@ use crate::process::{log, reason};
 /// Another server has the lock of the AOF with this path.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "Another server writes the AOF {0}. Stop that server, or give this one its own dir, appenddirname \
-     or appendfilename"
+    "Another server writes the AOF {0}. Stop that server, or give this one its own dir, or its own \
+     appendfilename and dbfilename"
 )]
 pub(crate) struct InUse(String);
 

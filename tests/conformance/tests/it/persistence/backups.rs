@@ -214,6 +214,15 @@ fn the_last_backup_before_a_mistake_outlives_the_next_ones() {
 }
 
 #[test]
+fn a_url_with_a_password_is_refused_because_the_log_would_show_it() {
+    let server = Server::ochre(&["--enable-protected-configs", "yes"]);
+    let mut client = server.client();
+    let reply = client.shown("CONFIG SET backup-url s3://key:se/cret@bucket/prefix");
+    assert!(reply.contains("takes no password") && !reply.contains("se/cret"), "{reply}");
+    client.ok("CONFIG SET restore-url file:///backups/a:b@c");
+}
+
+#[test]
 fn a_broken_backup_is_not_restored() {
     simulate!();
     let backups = TempDir::new("backup-broken");
