@@ -198,12 +198,14 @@ pub(crate) fn next_part(file: &mut File, bytes: u64, sum: &mut Crc64) -> io::Res
 /// A stored object, open for reading.
 pub struct Object<'a> {
     bytes: u64,
+    /// The mode of a file that is no more open than the object.
+    pub mode: ochre_disk::Mode,
     reader: Box<dyn Read + 'a>,
 }
 
 impl<'a> Object<'a> {
     pub(crate) fn new(bytes: u64, reader: impl Read + 'a) -> Self {
-        Self { bytes, reader: Box::new(reader) }
+        Self { bytes, mode: ochre_disk::Mode::UMASK, reader: Box::new(reader) }
     }
 
     /// The object's size in bytes.

@@ -144,7 +144,9 @@ impl Store for Directory<'_> {
         })?;
         let bytes = opened.bytes;
         let reader = Reader { directory: self, path, file, opened };
-        Ok(Object::new(bytes, BufReader::with_capacity(BUFFER, reader)))
+        let mut object = Object::new(bytes, BufReader::with_capacity(BUFFER, reader));
+        object.mode = Mode::of(&opened);
+        Ok(object)
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {

@@ -515,9 +515,12 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
         node.info_sent_at = Some(core.now);
     }
     let waited = core.now - primary.failover.step_at;
-    let is_hopeless =
-        primary.node.is_down() || waited > handover_timeout(primary) + 2 * PROMOTED_PERIOD;
-    if primary.failover.cause == Cause::Coordinated && primary.failover.may_force && is_hopeless {
+    // A primary that has taken the order and lives gives it up by itself, and keeps its writes.
+    let link = core.links.get(&primary.node.link);
+    let is_unanswered =
+        link.is_some_and(|link| link.pending.contains(&Purpose::Coordinate(primary.name.clone())));
+    let is_silent = primary.node.is_down() || (is_unanswered && waited > handover_timeout(primary));
+    if primary.failover.cause == Cause::Coordinated && primary.failover.may_force && is_silent {
         return force(core, primary);
     }
     if waited <= promotion_timeout(primary) {

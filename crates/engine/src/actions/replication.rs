@@ -150,7 +150,7 @@ pub fn check_commands(engine: &Engine, state: &mut crate::session::ReplicaState,
          next full synchronization, WAIT and FAILOVER do not count it. Replace it with Ochre, or do without that command.",
         command.to_uppercase()
     ));
-    engine.replicas.lacking.lock().insert((ip, port));
+    engine.replicas.dropped.set((ip, port), true);
 }
 
 impl AckWait {

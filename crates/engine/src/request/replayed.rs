@@ -155,6 +155,9 @@ fn shown(error: &ReplyError, hides_data: bool) -> String {
 
 /// Prepares a replicated or replayed command, whose raw bytes are `raw`.
 pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
+    if let Some(row) = row {
+        cx.engine.replicas.dropped.note_replayed(row.lacked_by);
+    }
     if cx.worker.source == Source::Primary {
         if cx.engine.saves.may_have_disk_error()
             && row.is_some_and(|row| row.spec.flags.contains(Flags::WRITE))

@@ -50,6 +50,8 @@ pub struct Row {
     /// A data command that has no subcommands and is not protected. With the right arity, it skips
     /// the gate's syntax checks.
     pub is_plain: bool,
+    /// The replicas of Redis and Valkey that are known to lack the command.
+    pub lacked_by: super::vocabulary::Versions,
 }
 
 impl std::fmt::Debug for Row {
@@ -183,6 +185,7 @@ impl Registry {
             && !spec.flags.contains(Flags::PROTECTED);
 
         self.rows.push(Row {
+            lacked_by: super::vocabulary::Versions::lacking(&spec),
             spec,
             run,
             id,

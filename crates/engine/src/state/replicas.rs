@@ -13,7 +13,7 @@
 //! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] ensures
 //! that only one thread ends a wait.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
@@ -24,6 +24,7 @@ use ochre_os::sync::Mutex;
 use ochre_replication::group::Handshake;
 
 use super::group::Group;
+use super::vocabulary::Dropped;
 
 /// The write limit of a replica that slows no writer down.
 pub(crate) const NO_LIMIT: u64 = u64::MAX;
@@ -158,8 +159,7 @@ pub enum Required {
 pub struct Replicas {
     count: AtomicUsize,
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
-    /// The addresses of the replicas that were sent a command that they lack, since their last snapshot.
-    pub(crate) lacking: Mutex<BTreeSet<(String, u16)>>,
+    pub(crate) dropped: Dropped,
     /// The lowest write limit of all replicas. It changes under the lock of `by_client`.
     pub(crate) write_limit: AtomicU64,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
@@ -193,7 +193,7 @@ impl Default for Replicas {
         Self {
             count: AtomicUsize::new(0),
             by_client: Mutex::default(),
-            lacking: Mutex::default(),
+            dropped: Dropped::default(),
             write_limit: NO_LIMIT.into(),
             waiting: Mutex::default(),
             waiting_count: AtomicUsize::new(0),

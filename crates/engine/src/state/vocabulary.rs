@@ -4,7 +4,11 @@
 //! reads the names in the bytes that it sends. That costs nothing without such a replica, and it sees the
 //! commands as they were logged. A replica of Redis states no version, so it lacks only what no release has.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+
 use ochre_command::spec::{CommandSpec, Group};
+use ochre_os::sync::Mutex;
 
 use super::registry::Registry;
 use super::transfer::ReplicaVersion;
@@ -15,6 +19,54 @@ const REDIS_RELEASED: (u32, u32) = (8, 10);
 const FORK: (u32, u32) = (7, 2);
 /// More bytes than the name of a command has.
 const NAME_MAX: usize = 64;
+
+/// A set of [`ReplicaVersion`]s, with one bit for each.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Versions(u8);
+
+impl Versions {
+    /// The versions that are known to lack a command.
+    pub(crate) fn lacking(spec: &CommandSpec) -> Self {
+        use ReplicaVersion::{OlderRedis, Unknown, Valkey8, Valkey90, Valkey91};
+        let all = [Unknown, OlderRedis, Valkey8, Valkey90, Valkey91].into_iter();
+        Self(all.filter(|it| lacks(*it, spec)).fold(0, |bits, it| bits | 1 << it as u8))
+    }
+
+    fn has(self, version: ReplicaVersion) -> bool {
+        self.0 & 1 << version as u8 != 0
+    }
+}
+
+/// The knowledge of which replicas of Redis or Valkey have dropped a write. It outlasts their connections.
+#[derive(Debug, Default)]
+pub(crate) struct Dropped {
+    /// By a replica's address: whether it has dropped a write since its last snapshot from this server.
+    by_address: Mutex<BTreeMap<(String, u16), bool>>,
+    /// The [`Versions`] that lack a command which this server has had from its primary or its AOF.
+    replayed: AtomicU8,
+}
+
+impl Dropped {
+    /// Notes a command that replicas have had from an earlier primary, or from an earlier process.
+    #[inline]
+    pub(crate) fn note_replayed(&self, lacking: Versions) {
+        if lacking.0 != 0 && lacking.0 & !self.replayed.load(Relaxed) != 0 {
+            self.replayed.fetch_or(lacking.0, Relaxed);
+        }
+    }
+
+    /// Notes that a replica has dropped a write, or that it gets a snapshot.
+    pub(crate) fn set(&self, address: (String, u16), has_dropped: bool) {
+        self.by_address.lock().insert(address, has_dropped);
+    }
+
+    /// Whether a replica that resumes the stream has dropped a write. One that is new to this server has
+    /// followed the same history, so it has met the same commands.
+    pub(crate) fn includes(&self, address: &(String, u16), version: ReplicaVersion) -> bool {
+        let known = self.by_address.lock().get(address).copied();
+        known.unwrap_or_else(|| Versions(self.replayed.load(Relaxed)).has(version))
+    }
+}
 
 /// Reads one replica's stream, which may arrive in any pieces.
 #[derive(Debug, Default)]
@@ -57,7 +109,7 @@ impl Vocabulary {
             if self.left == 0
                 && std::mem::take(&mut self.is_name)
                 && let Some(row) = registry.find(self.name.trim_ascii_end())
-                && lacks(self.version, &row.spec)
+                && row.lacked_by.has(self.version)
             {
                 return Some(row.spec.name);
             }
@@ -83,10 +135,6 @@ impl Vocabulary {
 }
 
 fn lacks(version: ReplicaVersion, spec: &CommandSpec) -> bool {
-    // Most commands are older than version 7.
-    if spec.since < "7" {
-        return false;
-    }
     let mut numbers = spec.since.split('.').map(|number| number.parse().unwrap_or(0));
     let since: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
 

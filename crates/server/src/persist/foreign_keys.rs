@@ -19,7 +19,7 @@ use crate::process::reason;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ForeignKeysError {
     #[error(
-        "The loaded data is a backup or comes from another shard. It has keys in {slots} slots that other \
+        "The loaded data may be a backup, or come from another shard. It has keys in {slots} slots that other \
          nodes own, such as slot {first}, and this node would delete them. Give this shard the slots that \
          the data had, or start once with --skip-unloadable to go on without those keys. Exiting."
     )]

@@ -37,7 +37,7 @@ pub(crate) enum IgnoredError {
     )]
     SnapshotAhead { snapshot: String, aof: String },
     #[error(
-        "The AOF in {aof} has writes that this start would not load, because appendonly is off. To load \
+        "The AOF {aof} has writes that this start would not load, because appendonly is off. To load \
          them, set 'appendonly yes'. To start without them, move {aof} away. Exiting."
     )]
     AofOff { aof: String },
@@ -70,9 +70,9 @@ pub(crate) fn check_aof(engine: &Engine, aof: &Aof) -> Result<(), IgnoredError> 
     let listed = directory.paths();
     let is_listed = !listed.is_empty();
     let (files, shown) = match single {
-        _ if is_listed => (listed, directory.path.clone()),
+        _ if is_listed => (listed, directory.pattern()),
         Some(file) => (vec![file.clone()], file),
-        None => (directory.orphans()?, directory.path.clone()),
+        None => (directory.orphans()?, directory.pattern()),
     };
     if files.is_empty() || directory.is_outdated()? {
         return Ok(());
@@ -90,7 +90,7 @@ pub(crate) fn check_aof(engine: &Engine, aof: &Aof) -> Result<(), IgnoredError> 
     }
 
     if !settings.append_only {
-        log::notice(&format!("Not loading the AOF in {aof_shown}, because appendonly is off"));
+        log::notice(&format!("Not loading the AOF {aof_shown}, because appendonly is off"));
         if relation != Relation::Behind {
             aof.keep_before_replacing();
         }
@@ -130,7 +130,7 @@ pub(super) fn check_beside_aof(engine: &Engine, directory: &Directory) -> Result
         return Ok(());
     }
     let file = settings.shown(path).to_string();
-    let aof = settings.shown(&directory.path).to_string();
+    let aof = settings.shown(&directory.pattern()).to_string();
     let fact = format!("Not loading {file}, because the AOF takes precedence");
 
     // The number of keys is unknown. With 0, the file counts as having the fewest writes that it can.

@@ -208,7 +208,7 @@ fn copy(object: Object<'_>, settings: &Settings) -> Result<(Replacement, Inspect
     let bytes = object.size();
     let mut file = BufWriter::with_capacity(
         BUFFER,
-        Received::create(&settings.dir, modes::aof(settings), Some(bytes))?,
+        Received::create(&settings.dir, modes::aof(settings) & object.mode, Some(bytes))?,
     );
     let good = inspect(Tee::new(object, &mut file), bytes)?;
     let file = file.into_inner().map_err(std::io::IntoInnerError::into_error)?;

@@ -299,14 +299,21 @@ fn become_replica(
         group_link: votes::link_of(cx),
     });
 
-    // A replica that resumes the stream still lacks what it has dropped.
-    if from.is_none() {
-        cx.engine.replicas.lacking.lock().remove(&replica.address());
-    } else if cx.engine.replicas.lacking.lock().contains(&replica.address()) {
-        replica.has_diverged.store(true, Ordering::Relaxed);
-    }
     // Only Ochre sends a lineage.
-    let vocabulary = announced.lineage.is_none().then(|| Vocabulary::of(announced.wants.reader));
+    let version = announced.wants.reader;
+    let vocabulary = announced.lineage.is_none().then(|| Vocabulary::of(version));
+    if vocabulary.is_some() && from.is_none() {
+        cx.engine.replicas.dropped.set(replica.address(), false);
+    } else if vocabulary.is_some()
+        && cx.engine.replicas.dropped.includes(&replica.address(), version)
+    {
+        replica.has_diverged.store(true, Ordering::Relaxed);
+        cx.engine.host.log(&format!(
+            "Replica {}:{} lacks a command that the stream has had. Until its next full synchronization, \
+             WAIT and FAILOVER do not count it.",
+            replica.ip, announced.port
+        ));
+    }
 
     let rdb_only = announced.rdb_only;
     let feed_source = if from.is_some() { FeedSource::Log } else { FeedSource::Nothing };

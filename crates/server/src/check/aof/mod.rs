@@ -43,6 +43,10 @@ enum CheckError {
     Open { name: String, error: io::Error },
     #[error("AOF manifest {path}: {invalid}")]
     Manifest { path: PathBuf, invalid: Invalid },
+    #[error(
+        "A running server writes the AOF {name}, so nothing was changed. Stop that server first."
+    )]
+    InUse { name: String },
     #[error("The AOF manifest names no file")]
     NoFiles,
     #[error("{0}")]
@@ -312,6 +316,9 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
 
     /// Shortens a file to `bytes`. Returns the path of the file that has the rest.
     fn cut(&mut self, part: &Part, bytes: u64) -> Result<PathBuf, CheckError> {
+        if crate::persist::aof::lock::is_in_use(&part.path) {
+            return Err(CheckError::InUse { name: part.name.clone() });
+        }
         let failed = |error| CheckError::Truncate { name: part.name.clone(), error };
         // A node that may lack acknowledged writes must join its group as a learner.
         identity::remove(&part.path.with_file_name("..")).map_err(failed)?;

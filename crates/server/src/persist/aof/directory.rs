@@ -31,13 +31,16 @@ pub(crate) struct Directory {
     /// Common prefix of the file names.
     pub(super) stem: String,
     pub(crate) manifest: Manifest,
+    /// The snapshot file, from whose data a first AOF is made.
+    snapshot: PathBuf,
 }
 
 impl Directory {
     /// The configured directory, with an empty manifest. No file is touched.
     pub(crate) fn of(settings: &Settings) -> Self {
         let path = settings.append_dir.clone();
-        Self { path, stem: settings.append_name.clone(), manifest: Manifest::default() }
+        let stem = settings.append_name.clone();
+        Self { path, stem, manifest: Manifest::default(), snapshot: settings.dbfilename.clone() }
     }
 
     /// Prepares the configured directory for a new base file. Without a valid manifest, file
@@ -55,6 +58,11 @@ impl Directory {
 
     pub(crate) fn manifest_path(&self) -> PathBuf {
         self.path.join(format!("{}.manifest", self.stem))
+    }
+
+    /// A shell pattern for the files of this AOF. Other servers may have theirs in the same directory.
+    pub(crate) fn pattern(&self) -> PathBuf {
+        self.path.join(format!("{}*", self.stem))
     }
 
     pub(super) fn lock_path(&self) -> PathBuf {
@@ -98,7 +106,9 @@ impl Directory {
         let names = disk::list(&self.path).unwrap_or_default();
         let is_data = |name: &str| name == self.stem || self.number_of(name).is_some();
         let files = names.iter().filter(|name| is_data(&name.to_string_lossy()));
-        files.fold(Mode::like(&self.path), |mode, name| mode & Mode::like(&self.path.join(name)))
+        let modes = files.map(|name| Mode::like(&self.path.join(name)));
+        let of_data = modes.reduce(|one, other| one & other);
+        Mode::like(&self.path) & of_data.unwrap_or_else(|| Mode::like(&self.snapshot))
     }
 
     /// The paths of the listed files, in order.

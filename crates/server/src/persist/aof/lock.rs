@@ -6,6 +6,7 @@
 //! Failure: if the lock cannot be tried, that is logged, and the server goes on without it.
 
 use std::io;
+use std::path::Path;
 
 use ochre_config::Settings;
 use ochre_disk::{self as disk, File};
@@ -47,6 +48,16 @@ impl Aof {
         }
         Ok(())
     }
+}
+
+/// Whether a running server writes the AOF that has this file.
+pub(crate) fn is_in_use(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    // The name of a part is `STEM.NUMBER.KIND.EXTENSION`, or only the stem.
+    let stems = [name.rsplitn(4, '.').last().unwrap_or_default(), &name];
+    // A missing file has no lock, and neither has one on a file system without locks.
+    let is_locked = |stem: &&str| File::is_locked(&file.with_file_name(format!("{stem}.lock")));
+    stems.iter().any(|stem| is_locked(stem).unwrap_or(false))
 }
 
 fn try_lock(directory: &Directory) -> io::Result<Option<File>> {

@@ -54,6 +54,18 @@ fn the_checkers_accept_files_of_ochre_redis_and_valkey() {
 }
 
 #[test]
+fn the_checker_cuts_nothing_off_the_aof_of_a_running_server() {
+    let server = Server::ochre(&["--appendonly", "yes", "--aof-timestamp-enabled", "yes"]);
+    server.client().ok("SET a 1");
+    let increment = server.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let mut file = std::fs::File::options().append(true).open(&increment).unwrap();
+    file.write_all(b"*3\r\n$3\r\nSET").unwrap();
+
+    let (code, text) = run(&ochre(), &["--check-aof", "--fix", increment.to_str().unwrap()], "y\n");
+    assert!(code == 1 && text.contains("Stop that server first"), "{text}");
+}
+
+#[test]
 fn the_program_name_selects_the_checker() {
     let mut server = with_data(&Program::Ochre);
     server.kill();

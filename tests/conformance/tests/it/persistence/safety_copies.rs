@@ -96,6 +96,25 @@ fn no_copy_or_replacement_is_more_open_than_its_original() {
 }
 
 #[test]
+fn a_first_aof_is_no_more_open_than_the_snapshot_or_backup_that_it_is_made_from() {
+    let dir = directory_with_secret();
+    fs::remove_dir_all(dir.join("appendonlydir")).unwrap();
+    fs::set_permissions(dir.join("dump.rdb"), Permissions::from_mode(0o600)).unwrap();
+    let url = format!("file://{}", dir.join("dump.rdb").display());
+
+    for dir in [&TempDir::new("restored"), &dir] {
+        let mut server = dir.server(&["--appendonly", "yes", "--restore-url", &url]);
+        server.client().ok(&format!("SET again {SECRET}"));
+        server.kill();
+        let files = with_secret(dir.path());
+        assert!(
+            !files.is_empty() && files.iter().all(|it| is_private(it, dir.path())),
+            "{files:?}"
+        );
+    }
+}
+
+#[test]
 fn a_new_file_follows_the_umask() {
     let dir = TempDir::new("umask");
     let umask = ["sh", "-c", "umask 022 && exec \"$0\" \"$@\""];

@@ -73,6 +73,23 @@ fn only_a_replica_that_is_known_to_lack_a_command_is_refused() {
     assert!(client.shown("FAILOVER TO 127.0.0.1 1").contains("lacks a write"));
 }
 
+#[test]
+fn a_promoted_replica_knows_which_of_its_new_replicas_lack_a_command() {
+    let (primary, replica) = pair(&Program::Ochre);
+    let mut client = primary.client();
+    client.line("SADDEX set EX 100 MEMBERS 1 a");
+    assert_eq!(client.integer("WAIT 1 0"), 1);
+
+    let mut promoted = replica.client();
+    promoted.ok("REPLICAOF NO ONE");
+    let [id, offset] =
+        ["master_replid2", "second_repl_offset"].map(|it| promoted.info("replication", it));
+    let mut foreign = replica.client();
+    foreign.ok("REPLCONF listening-port 1");
+    assert_eq!(foreign.shown(&format!("PSYNC {id} {offset}")), "CONTINUE");
+    assert!(promoted.shown("FAILOVER TO 127.0.0.1 1").contains("lacks a write"));
+}
+
 /// A replica with one key, and a primary whose snapshot has a database that the replica lacks.
 fn with_unloadable_snapshot(diskless_load: &str) -> (Server, Server) {
     let primary = Server::ochre(&NO_DELAY);

@@ -249,6 +249,21 @@ fn a_plain_failover_is_forced_if_the_primary_cannot_hand_over() {
     eventually("it has another primary", || watchers[0].primary_port() != servers[0].port());
 }
 
+#[test]
+fn a_plain_failover_promotes_no_replica_that_lags_behind_a_live_primary() {
+    simulate!();
+    let servers = three(&Program::Ochre);
+    let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
+    settled(&watchers);
+    for replica in &servers[1..] {
+        replica.client().ok("CLIENT PAUSE 3000 WRITE");
+    }
+    servers[0].client().ok("SET k v");
+    eventually("it begins", || watchers[0].client().shown("SENTINEL FAILOVER m") == "OK");
+    eventually("it is over", || watchers[0].field("flags") == "master");
+    assert_eq!(ochre_testkit::Client::connect(watchers[0].primary_port()).shown("GET k"), "\"v\"");
+}
+
 fn loses_no_write(failover: &str) {
     let servers = three(&Program::Ochre);
     let watchers: Vec<Watcher> = (0..3).map(|_| watch(Kind::Ochre, servers[0].port(), 2)).collect();
