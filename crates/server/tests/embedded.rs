@@ -119,6 +119,7 @@ fn data_survives_a_restart() {
     assert_eq!(std::env::current_dir().unwrap(), working_dir);
     assert!(dir.0.join("appendonlydir").is_dir());
     // With save points, dropping the server also saves the data.
+    let dir = TempDir::new("save");
     let options = ["--save", "3600 1", "--dir", dir.path(), "--dbfilename", "other.rdb"];
     let ochre = Ochre::with(&options).unwrap();
     text(&mut connect(&ochre), &["SET", "saved", "yes"]);

@@ -501,7 +501,7 @@ fn a_dropped_list_stops_the_start_until_the_node_has_left() {
     assert_eq!(peers[2].shown("CONFIG SET group-peers \"\""), "OK");
     assert!(names_leader(&peers[2]));
     eventually("the file is gone", || !peers[2].dir.join("group.id").exists());
-    peers[2].start_alone(&["--appendonly", "yes"]);
+    peers[2].start_alone(&["--appendonly", "yes", "--min-sync-replicas", "0"]);
 }
 
 const STAYS: [&str; 2] = ["--shutdown-quorum-timeout", "50"];
