@@ -519,8 +519,12 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     let link = core.links.get(&primary.node.link);
     let is_unanswered =
         link.is_some_and(|link| link.pending.contains(&Purpose::Coordinate(primary.name.clone())));
-    let is_silent = primary.node.is_down() || (is_unanswered && waited > handover_timeout(primary));
-    if primary.failover.cause == Cause::Coordinated && primary.failover.may_force && is_silent {
+    // In a group, a forced failover loses nothing, and may be the only way past a primary without links.
+    let target = primary.failover.promoted.as_ref().and_then(|key| primary.replicas.get(key));
+    let is_in_group = target.is_some_and(|replica| replica.is_in_group);
+    let is_late = waited > handover_timeout(primary);
+    let must_force = primary.node.is_down() || (is_late && (is_unanswered || is_in_group));
+    if primary.failover.cause == Cause::Coordinated && primary.failover.may_force && must_force {
         return force(core, primary);
     }
     if waited <= promotion_timeout(primary) {
