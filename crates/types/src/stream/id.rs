@@ -117,9 +117,10 @@ mod tests {
             assert_eq!(id.next().and_then(StreamId::previous), id.next().map(|_| id));
         }
         assert_eq!(StreamId::parse(b"7", 9), Some(StreamId::new(7, 9)));
-        for bad in ["", "-", "1-", "-1", "1-2-3", "x", "1-x", "18446744073709551616", "+1-1"] {
+        for bad in ["", "-", "1-", "-1", "1-2-3", "x", "1-x", "18446744073709551616", "++1-1"] {
             assert_eq!(StreamId::parse(bad.as_bytes(), 0), None, "{bad}");
         }
+        assert_eq!(StreamId::parse(b"+1-1", 9), Some(StreamId::new(1, 1)));
         assert_eq!(StreamId::parse(b"007-01", 9), Some(StreamId::new(7, 1)));
         assert_eq!(StreamId::MAX.next(), None);
         assert_eq!(StreamId::MIN.previous(), None);

@@ -98,6 +98,7 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
         let varies = row.flags.contains("nondeterministic")
             || row.name.contains("expiretime")
             || row.name.contains("throttle")
+            || matches!(&*row.name, "httl" | "hpttl")
             // A field's deadline may pass between the two servers.
             || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex");
         // A list stands for the types that must refuse a string.
