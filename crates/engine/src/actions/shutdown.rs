@@ -236,8 +236,10 @@ fn resume_service(engine: &Engine, stage: &mut Option<Stage>) {
 fn promote_replica(engine: &'static Engine, end: u64) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let linked = engine.replicas.all();
-    // The operator has not chosen the replica, so `cluster-replica-no-failover` applies.
-    for node in view.replicas(&view.me().id).filter(|node| !node.no_failover) {
+    // `cluster-replica-no-failover` forbids automatic failovers only, so such replicas come last.
+    let mut candidates: Vec<_> = view.replicas(&view.me().id).collect();
+    candidates.sort_by_key(|node| node.no_failover);
+    for node in candidates {
         let has_caught_up = linked.iter().any(|replica| {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
@@ -254,8 +256,8 @@ fn promote_replica(engine: &'static Engine, end: u64) {
         }
     }
     engine.host.log(
-        "Unable to find a replica to perform the auto failover on shutdown. Each lags, or has \
-         cluster-replica-no-failover. To promote one, run CLUSTER FAILOVER FORCE on it.",
+        "Unable to find a replica to perform the auto failover on shutdown. None has caught \
+         up. To promote one anyway, run CLUSTER FAILOVER FORCE on it.",
     );
 }
 

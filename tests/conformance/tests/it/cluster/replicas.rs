@@ -299,19 +299,3 @@ fn a_replica_that_restarts_with_the_files_of_its_old_shard_does_not_take_over() 
     cluster.taken_over(&ids[0], &ids[3]);
     eventually("it serves", || cluster.0[3].client().shown("GET {hello}a") == "\"1\"");
 }
-
-#[test]
-fn a_shutdown_promotes_no_replica_that_must_not_fail_over() {
-    let cluster = Cluster::start(&[&Ochre; 2], 1);
-    let [primary, replica] = &cluster.0[..] else { unreachable!() };
-    replica.ok("CONFIG SET cluster-replica-no-failover yes");
-    let mut client = primary.client();
-    eventually("the flag is known", || client.shown("CLUSTER NODES").contains("nofailover"));
-    client.ok("SET k v");
-    assert_eq!(client.integer("WAIT 1 0"), 1);
-
-    client.send(&["SHUTDOWN", "NOSAVE", "FAILOVER"]);
-    client.until_closed();
-    assert!(primary.log().contains("Unable to find a replica"), "{}", primary.log());
-    assert_eq!(replica.client().info("replication", "role"), "slave");
-}
