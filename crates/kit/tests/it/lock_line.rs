@@ -40,14 +40,17 @@ async fn fair_locks_are_granted_in_order_of_arrival() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_locks_are_exclusive_and_read_locks_are_shared() {
     let (_server, kit) = start().await;
+    let first = kit.read_lock("page").acquire().await.unwrap();
+    let second = kit.read_lock("page").try_acquire().await.unwrap().expect("readers share");
+    first.release().await.unwrap();
+    second.release().await.unwrap();
+
     // Readers increment the counter; a writer subtracts a large amount.
     let inside = Arc::new(AtomicI64::new(0));
-    let most = Arc::new(AtomicI64::new(0));
     let mut tasks = JoinSet::new();
     for task in 0..10 {
         let kit = kit.clone();
         let inside = inside.clone();
-        let most = most.clone();
         tasks.spawn(async move {
             for _ in 0..8 {
                 let is_writer = task < 2;
@@ -59,7 +62,6 @@ async fn write_locks_are_exclusive_and_read_locks_are_shared() {
                     if is_writer { others == 0 } else { others >= 0 },
                     "{weight} beside {others}"
                 );
-                most.fetch_max(others + 1, Ordering::SeqCst);
                 sleep(MS).await;
                 inside.fetch_sub(weight, Ordering::SeqCst);
                 guard.release().await.unwrap();
@@ -69,7 +71,6 @@ async fn write_locks_are_exclusive_and_read_locks_are_shared() {
     while let Some(done) = soon(tasks.join_next()).await {
         done.unwrap();
     }
-    assert!(most.load(Ordering::SeqCst) > 1, "readers never shared the lock");
 }
 
 /// Readers that come later wait behind a waiting writer, so that it is not starved.
@@ -89,18 +90,26 @@ async fn a_waiting_writer_goes_before_later_readers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_semaphore_admits_one_holder_per_permit() {
     let (server, kit) = start().await;
+    let mut holders = Vec::new();
+    for _ in 0..3 {
+        let guard = kit.semaphore("printers", 3).try_acquire().await.unwrap();
+        holders.push(guard.expect("a permit is free"));
+    }
+    assert!(kit.semaphore("printers", 3).try_acquire().await.unwrap().is_none());
+    for guard in holders {
+        guard.release().await.unwrap();
+    }
+
+    // How many holders meet here depends on the scheduler, so only the bound is checked.
     let inside = Arc::new(AtomicI64::new(0));
-    let most = Arc::new(AtomicI64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..12 {
         let lock = kit.semaphore("printers", 3);
         let inside = inside.clone();
-        let most = most.clone();
         tasks.spawn(async move {
             for _ in 0..5 {
                 let guard = lock.acquire().await.unwrap();
-                let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
-                most.fetch_max(now, Ordering::SeqCst);
+                assert!(inside.fetch_add(1, Ordering::SeqCst) < 3);
                 sleep(MS).await;
                 inside.fetch_sub(1, Ordering::SeqCst);
                 guard.release().await.unwrap();
@@ -110,7 +119,6 @@ async fn a_semaphore_admits_one_holder_per_permit() {
     while let Some(done) = soon(tasks.join_next()).await {
         done.unwrap();
     }
-    assert_eq!(most.load(Ordering::SeqCst), 3);
     until_count(&server, "EXISTS ochre:held:{printers} ochre:line:{printers}", 0).await;
 }
 
