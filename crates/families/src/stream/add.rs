@@ -11,7 +11,8 @@ use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX, wrong_arity};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
 use ochre_types::limits::Limits;
-use ochre_types::stream::{Idempotence, Stream, StreamId, Trimmed, message_id};
+use ochre_types::stream::{Idempotence, Stream, StreamId, Trimmed};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::options::{NewId, Options};
 use super::{Absent, UPDATE, edit, effects, id, write_id};
@@ -163,6 +164,27 @@ fn remember(
 
     let limits = is_first.then(|| effects::limits(key, seen));
     limits.into_iter().chain([effects::message(key, producer, message, id)]).collect()
+}
+
+/// Derives the message ID of IDMPAUTO from the field-value pairs, in any order. It equals that of Redis,
+/// so that a message which is known only from a snapshot of Redis is not added twice.
+pub(super) fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
+    let (mut sum_low, mut sum_high, mut xor) = (0_u64, 0_u64, 0_u128);
+    for [field, value] in pairs.as_chunks::<2>().0 {
+        let mut hasher = Xxh3Default::new();
+        hasher.update(field);
+        // The length keeps "ab","c" apart from "a","bc".
+        hasher.update(&(field.len() as u64).to_le_bytes());
+        hasher.update(value);
+
+        let hash = hasher.digest128();
+        sum_low = sum_low.wrapping_add(hash as u64);
+        sum_high = sum_high.wrapping_add((hash >> 64) as u64);
+        xor ^= hash;
+    }
+    let low = sum_low ^ ((xor >> 64) as u64).rotate_left(1);
+    let high = sum_high ^ (xor as u64).rotate_left(1);
+    (u128::from(high) << 64 | u128::from(low)).to_le_bytes()
 }
 
 /// Returns the entry ID of a message that the producer has already added, and counts the duplicate.

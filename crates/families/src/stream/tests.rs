@@ -133,6 +133,20 @@ fn xreadgroup_can_claim_pending_entries() {
     assert_eq!(bench.run("XNACK s g FOO IDS 1 1"), "-ERR mode must be SILENT, FAIL, or FATAL|");
 }
 
+/// The IDs are those in a DUMP of Redis 8.8.
+#[test]
+fn automatic_message_ids_equal_those_of_redis() {
+    for (pairs, expected) in [
+        ("a b12", 0x5191_e31f_fff6_db85_8e8d_786f_d34a_f81d),
+        ("a 1 ab 12", 0xf148_fc85_4a77_ad27_36d9_78a5_cac5_89fb),
+        ("ab 12 a 1", 0xf148_fc85_4a77_ad27_36d9_78a5_cac5_89fb),
+        ("a 1 a 1", 0x7cd8_8478_6884_2eaf_3c27_06c3_f301_a55b),
+    ] {
+        let words = Vec::from_iter(pairs.split(' ').map(str::as_bytes));
+        assert_eq!(u128::from_be_bytes(super::add::message_id(&words)), expected, "{pairs}");
+    }
+}
+
 #[test]
 fn duplicate_messages_add_no_entry() {
     let mut bench = Bench::new();

@@ -137,25 +137,6 @@ impl Idempotence {
     }
 }
 
-/// Derives a message ID from the content (IDMPAUTO) by summing the 128-bit FNV-1a hashes of the
-/// field-value pairs. The result is independent of the process and of field order.
-pub fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
-    const PRIME: u128 = (1 << 88) + 0x13B;
-    const BASIS: u128 = 0x6C62_272E_07BB_0142_62B8_2175_6295_C58D;
-    let mut sum = pairs.len() as u128;
-    for pair in pairs.as_chunks::<2>().0 {
-        let mut hash = BASIS;
-        for text in pair {
-            // The length keeps "ab","c" apart from "a","bc".
-            for byte in (text.len() as u64).to_le_bytes().iter().chain(text.iter()) {
-                hash = (hash ^ u128::from(*byte)).wrapping_mul(PRIME);
-            }
-        }
-        sum = sum.wrapping_add(hash);
-    }
-    sum.to_le_bytes()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,16 +161,5 @@ mod tests {
         assert_eq!((seen.message_count(), seen.text_bytes), (1, 2));
         seen.configure(None, Some(5));
         assert_eq!((seen.producer_count(), seen.duration_s), (0, 10));
-    }
-
-    #[test]
-    fn different_contents_get_different_message_ids() {
-        let id = |words: &[&str]| {
-            message_id(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())
-        };
-        assert_eq!(id(&["a", "1", "b", "2"]), id(&["b", "2", "a", "1"]));
-        assert_ne!(id(&["a", "1", "b", "2"]), id(&["a", "2", "b", "1"]));
-        assert_ne!(id(&["ab", "c"]), id(&["a", "bc"]));
-        assert_ne!(id(&["a", "1"]), id(&["a", "1", "a", "1"]));
     }
 }

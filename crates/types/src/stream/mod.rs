@@ -46,7 +46,7 @@ use self::blocks::Blocks;
 use self::capture::ById;
 pub use self::group::{Consumer, ConsumerId, Group, Pending};
 pub use self::id::{IdText, StreamId};
-pub use self::idempotence::{Idempotence, message_id};
+pub use self::idempotence::Idempotence;
 pub use self::range::{Order, Range};
 pub use self::trim::{Bound, Deleted, References, Released, Trim, Trimmed};
 use crate::capture::Capture;
