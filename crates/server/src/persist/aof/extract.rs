@@ -8,9 +8,10 @@
 //! deleted again. A DEL that found nothing to delete is in no file, and so is not seen. Keys follow their
 //! database through SWAPDB.
 //!
-//! Output: one RESP array for each key: database, name, expiry or 0, and the payload of RESTORE. The
-//! payload of a kept key is empty. A key that has expired by now is left out. A flush of database 0 adds
-//! an array for the definitions of each service: the name and the content of its aux field. No file is changed.
+//! Output: one RESP array for each key: database, name, expiry or 0, the payload of RESTORE, and 1 or 0 for
+//! a blessing. The payload of a kept key is empty. A key that has expired by now is left out. A flush of
+//! database 0 adds an array for the definitions of each service: the name and the content of its aux field.
+//! No file is changed.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufWriter, Seek, Write};
@@ -407,7 +408,9 @@ impl Extractor<'_> {
 
             let db = self.later.number(origin, END).to_string();
             let expiry = entry.expiry.map_or(0, UnixTime::as_millis).to_string();
-            push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), &payload]);
+            let blessing = if entry.is_blessed() { b"1" } else { b"0" };
+            let words = [db.as_bytes(), entry.key, expiry.as_bytes(), &payload, blessing];
+            push_command(&mut line, &words);
         }
         line
     }

@@ -271,8 +271,12 @@ struct Transfer {
 /// A command whose reply has not been read.
 enum Sent {
     Select,
-    /// The RESTORE of the key with this name.
-    Key(Vec<u8>),
+    /// The RESTORE of a key.
+    Key {
+        name: Vec<u8>,
+        is_blessed: bool,
+    },
+    Blessing,
     Definition,
 }
 
@@ -312,8 +316,8 @@ impl Transfer {
     /// Counts a key from the extraction process, and queues its RESTORE unless this is a preview.
     fn add(&mut self, key: &Value) -> Result<(), JobError> {
         let words = Vec::from_iter(key.items().unwrap_or_default().iter().filter_map(Value::bytes));
-        let [db, name, expiry, payload] = match words[..] {
-            [db, name, expiry, payload] => [db, name, expiry, payload],
+        let [db, name, expiry, payload, blessing] = match words[..] {
+            [db, name, expiry, payload, blessing] => [db, name, expiry, payload, blessing],
             [name, saved] => return self.add_definitions(name, saved),
             _ => return Err(JobError::BadOutput),
         };
@@ -329,7 +333,7 @@ impl Transfer {
             self.select(db)?;
             let command = [self.restore, name, expiry, payload, b"ABSTTL", b"UNWRITTEN"];
             push_command(&mut self.batch, &command);
-            self.sent.push(Sent::Key(name.to_vec()));
+            self.sent.push(Sent::Key { name: name.to_vec(), is_blessed: blessing == b"1" });
         }
 
         let counted = (self.job.restored + self.job.kept) as usize;
@@ -341,10 +345,21 @@ impl Transfer {
         if is_due || self.batch.len() >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
 
+    /// Queues the blessing of a key that has returned. Sent with the RESTORE, it could reach a newer value.
+    fn bless(&mut self, name: &[u8]) {
+        let mut command = ochre_families::bless::command(name);
+        // If BLESS is disabled, the server refuses it, and the job reports that.
+        command[0] = self.engine.registry.called_name("BLESS").unwrap_or(command[0]);
+        push_command(&mut self.batch, &command);
+        self.sent.push(Sent::Blessing);
+    }
+
     fn select(&mut self, db: &[u8]) -> Result<(), JobError> {
         if self.db == db {
             return Ok(());
         }
+        // The blessings of the batch belong to the database that is selected now.
+        self.flush()?;
         self.db = db.to_vec();
         push_command(&mut self.batch, &[self.select, db]);
         self.sent.push(Sent::Select);
@@ -389,23 +404,30 @@ impl Transfer {
             };
 
             let Some(error) = reply.error() else {
-                if let Sent::Key(name) = command {
+                if let Sent::Key { name, is_blessed } = command {
                     self.names.add(&name, "", 1);
                     self.job.restored += 1;
+                    if is_blessed {
+                        self.bless(&name);
+                    }
                 }
                 continue;
             };
 
             let error = String::from_utf8_lossy(error);
             match (command, Rejection::of(&error)) {
-                (Sent::Key(_), Rejection::NewerValue) => self.job.kept += 1,
-                (Sent::Key(_), Rejection::ThisKey) => self.refuse(&error),
+                (Sent::Key { .. }, Rejection::NewerValue) => self.job.kept += 1,
+                (Sent::Key { .. }, Rejection::ThisKey) => self.refuse(&error),
+                (Sent::Blessing, _) => self.refuse(&format!("a blessing: {error}")),
                 (Sent::Definition, _) => self.refuse(&format!("a search definition: {error}")),
                 // The other replies are still read, because their keys may have been restored.
                 _ => failure = failure.or(Some(ReplyError::new(error))),
             }
         }
 
+        if !self.sent.is_empty() {
+            self.flush()?;
+        }
         self.publish();
         match failure {
             Some(reply) => Err(JobError::Refused(reply)),

@@ -197,6 +197,17 @@ fn the_rules_of_the_user_and_maxmemory_apply() {
 }
 
 #[test]
+fn a_key_returns_with_its_blessing_and_a_newer_one_gets_none() {
+    let server = Server::ochre(AOF);
+    let mut client = server.client();
+    run(&mut client, "MSET lock 1 newer 1;BLESS SET lock NO-EVICT;BLESS SET newer NO-EVICT");
+    run(&mut client, "SELECT 1;SET lock 1;FLUSHALL;SELECT 0;SET newer 2");
+    assert_eq!(undo(&mut client), [2, 1]);
+    assert_eq!(client.shown("BLESS GET lock"), "[\"NO-EVICT\"]");
+    assert_eq!(client.stat("blessed_keys"), 1);
+}
+
+#[test]
 fn a_replica_can_undo_a_flush_after_its_promotion() {
     let primary = ochre(&[]);
     let replica = ochre(AOF);
