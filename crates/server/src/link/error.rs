@@ -49,6 +49,11 @@ pub(super) enum LinkError {
     NoSnapshot(RdbError),
     #[error("Failed trying to load the MASTER synchronization DB: {0}")]
     Unreadable(RdbError),
+    #[error(
+        "this server has writes that the primary lacks, and keeps them because their copy has failed. \
+         Repair the disk, or drop them with CONFIG SET restart-protection no"
+    )]
+    NoSafetyCopy,
     /// The state machine of the protocol has ended the link.
     #[error("{0}")]
     Failed(Failure),

@@ -168,7 +168,9 @@ impl LinkThread {
             }
             // A server that is exiting takes a connection and drops it, and so does a proxy before a dead one.
             LinkError::Closed | LinkError::Io(_) if !was_syncing => Disconnect::Unreachable,
-            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => Disconnect::Unreadable,
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) | LinkError::NoSafetyCopy => {
+                Disconnect::Unreadable
+            }
             _ => Disconnect::Failed,
         });
         // All clients wait for a candidate's catch-up.
@@ -232,7 +234,7 @@ impl LinkThread {
                 ));
                 trace::emit(|| Trace::ReplicaKeepsData);
             }
-            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) => {
+            LinkError::NoSnapshot(_) | LinkError::Unreadable(_) | LinkError::NoSafetyCopy => {
                 let seconds = pause.as_secs();
                 log::warning(&format!("MASTER sync: {error}. Trying again in {seconds} s."));
             }

@@ -7,8 +7,8 @@
 //! Limit: two files. The larger copy keeps the first name for a day, so a primary that restarts again
 //! and again neither costs the first copy nor fills the disk.
 //!
-//! Failure: if the copy cannot be made, that is logged, and the synchronization goes on. Otherwise a
-//! full disk would leave the primary without this replica.
+//! Failure: without a copy, data that is provably ahead of the primary's stays, and the link tries again.
+//! Other data is replaced as in Redis, or else a small disk would cost a replica after each failover.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,6 +25,7 @@ use ochre_engine::state::snapshots::Work;
 use ochre_os::channel::{Receiver, RecvTimeoutError, channel};
 use ochre_replication::lineage::{Lineage, Point, Relation};
 
+use super::error::LinkError;
 use super::transfer::is_empty;
 use crate::persist::safety_copies::BEFORE_RESYNC;
 use crate::persist::save;
@@ -41,6 +42,8 @@ pub(super) struct SafetyCopy {
     copied: Option<Lineage>,
     /// Receives whether the copy has succeeded; `None` if no copy is being made.
     outcome: Option<Receiver<bool>>,
+    /// The present synchronization must fail if the copy does.
+    is_required: bool,
 }
 
 impl SafetyCopy {
@@ -58,13 +61,16 @@ impl SafetyCopy {
         plant!(NoCopyAfterRestart, is_needed &= view.freshness != Freshness::Unknown);
 
         // This forgets a copy that has failed.
-        self.await_end(Duration::ZERO);
+        self.receive(Duration::ZERO);
+        self.is_required = is_needed && relation == Relation::Ahead;
         if !is_needed || self.copied.as_ref() == Some(lineage) {
             return;
         }
 
         log::warning(match relation {
-            Relation::Ahead => "The primary lacks writes that this server has. They are dropped.",
+            Relation::Ahead => {
+                "The primary lacks writes that this server has. They will be dropped."
+            }
             _ => "The primary may lack writes that this server has.",
         });
         if settings.rdb_del_sync_files && settings.save_points.is_empty() && !settings.append_only {
@@ -84,18 +90,30 @@ impl SafetyCopy {
             warn(&error);
         }
 
-        *self = Self { copied: Some(lineage.clone()), outcome: Some(outcome) };
+        self.copied = Some(lineage.clone());
+        self.outcome = Some(outcome);
     }
 
     /// Waits for the copy, at most for `timeout`. Returns whether the data may be dropped now.
-    pub(super) fn await_end(&mut self, timeout: Duration) -> bool {
-        let Some(outcome) = &self.outcome else { return true };
-        match outcome.recv_timeout(timeout) {
-            Err(RecvTimeoutError::Timeout) => return false,
-            Ok(true) => self.outcome = None,
-            Ok(false) | Err(RecvTimeoutError::Disconnected) => *self = Self::default(),
+    pub(super) fn await_end(&mut self, timeout: Duration) -> Result<bool, LinkError> {
+        match self.receive(timeout) {
+            Some(false) if self.is_required => Err(LinkError::NoSafetyCopy),
+            outcome => Ok(outcome.is_some()),
         }
-        true
+    }
+
+    /// Returns `None` while the copy is being made, and `false` once if it has failed.
+    fn receive(&mut self, timeout: Duration) -> Option<bool> {
+        let Some(outcome) = &self.outcome else { return Some(true) };
+        let is_saved = match outcome.recv_timeout(timeout) {
+            Err(RecvTimeoutError::Timeout) => return None,
+            outcome => outcome.is_ok_and(|is_saved| is_saved),
+        };
+        self.outcome = None;
+        if !is_saved {
+            self.copied = None;
+        }
+        Some(is_saved)
     }
 }
 

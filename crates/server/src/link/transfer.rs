@@ -75,7 +75,7 @@ pub(super) struct FullSync<'t, 'c, 'w> {
 impl FullSync<'_, '_, '_> {
     /// Waits until the safety copy allows dropping the old data. Fails if the link ends.
     fn await_copy(&mut self) -> Result<(), LinkError> {
-        while !self.safety_copy.await_end(TIMEOUT) {
+        while !self.safety_copy.await_end(TIMEOUT)? {
             self.connection.lock().tick()?;
         }
         Ok(())

@@ -316,6 +316,35 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
 }
 
 #[test]
+fn a_replica_that_is_ahead_keeps_its_data_until_a_copy_succeeds() {
+    for load in ["disabled", "swapdb"] {
+        let mut primary = Primary::start(Program::Ochre, &[]);
+        let replica = primary.replica(&["--repl-diskless-load", load]);
+        primary.write("precious", 1);
+        assert_eq!(replica.client().shown("SAVE"), "OK");
+        let obstacles = ["", ".2"].map(|end| format!("dump.rdb.before-resync{end}"));
+        for name in &obstacles {
+            std::fs::create_dir(replica.dir().join(name)).unwrap();
+        }
+
+        primary.restart();
+        wait_until("the copy has failed", || replica.log().contains("their copy has failed"));
+        assert_eq!(replica.client().shown("GET precious"), "\"v\"");
+        let has_key = |name| {
+            let bytes = std::fs::read(replica.dir().join(name)).unwrap();
+            String::from_utf8_lossy(&bytes).contains("precious")
+        };
+        assert!(has_key("dump.rdb"));
+
+        for name in &obstacles {
+            std::fs::remove_dir(replica.dir().join(name)).unwrap();
+        }
+        await_keys(&replica, 0);
+        assert!(has_key("dump.rdb.before-resync"));
+    }
+}
+
+#[test]
 fn a_larger_copy_of_replaced_data_does_not_destroy_the_previous_copy() {
     simulate!();
     let mut primary = Primary::start(Program::Ochre, &[]);
