@@ -201,9 +201,8 @@ impl Analysis {
                     blobs,
                 )
             }
-            Kind::Shape { .. } => {
-                let shape = Shape::parse(first.text().ok_or_else(wrong_type)?);
-                FieldValue::Shape(shape.ok_or("Invalid WKT of a point or polygon")?)
+            Kind::Shape { is_flat } => {
+                FieldValue::Shape(Shape::parse(first.text().ok_or_else(wrong_type)?, is_flat)?)
             }
         })
     }

@@ -17,7 +17,7 @@ use crate::hits::Request;
 use crate::index::{Definition, Index};
 use crate::query::run::{Found, Limits, Page, Sink, Stored, Wanted, Warning};
 use crate::query::score::Scorer;
-use crate::query::{self, Clause, Grammar, Query, Window};
+use crate::query::{self, Clause, Expander, Grammar, Query, Window};
 use crate::schema::FieldMask;
 use crate::service::Search;
 use crate::text::Language;
@@ -34,6 +34,7 @@ pub(crate) struct QueryOptions<'a> {
     parameters: &'a [[&'a [u8]; 2]],
     pub(crate) language: Option<Language>,
     pub(crate) is_verbatim: bool,
+    expander: Expander,
     keeps_stop_words: bool,
     fields: Option<&'a [&'a [u8]]>,
     keys: Option<&'a [&'a [u8]]>,
@@ -61,6 +62,7 @@ impl<'a> QueryOptions<'a> {
             parameters: &[],
             language: None,
             is_verbatim: false,
+            expander: Expander::All,
             keeps_stop_words: false,
             fields: None,
             keys: None,
@@ -119,11 +121,8 @@ impl<'a> QueryOptions<'a> {
             "WITHCOUNT" => self.counts = Some(true),
             "WITHOUTCOUNT" => self.counts = Some(false),
             "EXPANDER" => {
-                if keyword(args.word("EXPANDER")?) != "DEFAULT" {
-                    return Err(error!(
-                        "Only EXPANDER DEFAULT is supported. VERBATIM expands nothing"
-                    ));
-                }
+                self.expander = Expander::named(&keyword(args.word("EXPANDER")?))
+                    .ok_or_else(|| error!("EXPANDER takes DEFAULT, SYNONYM, PHONETIC or SBSTEM"))?;
             }
             _ => {
                 let at = args.position() - first;
@@ -147,6 +146,7 @@ impl<'a> QueryOptions<'a> {
             dialect: self.dialect,
             parameters: self.parameters,
             language: (!self.is_verbatim).then(|| self.language.unwrap_or(schema.language)),
+            expander: self.expander,
             keeps_stop_words: self.keeps_stop_words,
             fields: named
                 .map_or(FieldMask::MAX, |names| names.iter().fold(0, |all, name| all | bit(name))),

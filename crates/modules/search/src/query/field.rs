@@ -256,10 +256,11 @@ impl<'a> Parser<'a> {
     fn shape(&mut self, at: Option<usize>, relation: Relation) -> Result<Clause> {
         self.word()?;
         let [_, wkt] = self.needed_parameter()?;
-        let Some((at, _)) = self.indexed(at, |kind| matches!(kind, Kind::Shape { .. })) else {
+        let Some((at, field)) = self.indexed(at, |kind| matches!(kind, Kind::Shape { .. })) else {
             return Ok(Clause::Nothing);
         };
-        let shape = Shape::parse(wkt).ok_or_else(|| error!("Invalid WKT of a point or polygon"))?;
+        let is_flat = matches!(field.kind, Kind::Shape { is_flat: true });
+        let shape = Shape::parse(wkt, is_flat).map_err(|why| error!("{why}"))?;
         Ok(Clause::Shape(at, relation, Box::new(shape)))
     }
 

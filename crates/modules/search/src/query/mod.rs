@@ -24,7 +24,7 @@ use ochre_types::geohash::Position;
 
 pub(crate) use self::field::{circle, range_bound};
 pub(crate) use self::matcher::Timer;
-pub(crate) use self::parse::{Grammar, parse};
+pub(crate) use self::parse::{Expander, Grammar, parse};
 use crate::fuzzy::Distance;
 use crate::schema::FieldMask;
 use crate::shapes::{Relation, Shape};

@@ -27,6 +27,28 @@ const TEXT_MAX: usize = 1 << 20;
 const DEPTH_MAX: usize = 64;
 const NODES_MAX: usize = 65_536;
 
+/// The other forms of a word that a query finds too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expander {
+    All,
+    Synonyms,
+    Sound,
+    Stem,
+}
+
+impl Expander {
+    /// Parses the argument of EXPANDER, in upper case.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "DEFAULT" => Self::All,
+            "SYNONYM" => Self::Synonyms,
+            "PHONETIC" => Self::Sound,
+            "SBSTEM" => Self::Stem,
+            _ => return None,
+        })
+    }
+}
+
 /// The schema and the options under which a query is parsed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grammar<'a> {
@@ -38,6 +60,7 @@ pub(crate) struct Grammar<'a> {
     pub(crate) parameters: &'a [[&'a [u8]; 2]],
     /// The language for stems; `None` with VERBATIM, which expands no word.
     pub(crate) language: Option<Language>,
+    pub(crate) expander: Expander,
     pub(crate) keeps_stop_words: bool,
     /// The TEXT fields to search, from INFIELDS.
     pub(crate) fields: FieldMask,
@@ -54,7 +77,7 @@ pub(crate) fn parse(text: &[u8], grammar: Grammar<'_>) -> Result<Query> {
     }
 
     let yields = Vec::new();
-    let fields = grammar.fields;
+    let fields = grammar.searched(grammar.fields);
     let mut parser = Parser {
         text,
         at: 0,
@@ -350,7 +373,7 @@ impl<'a> Parser<'a> {
             names.iter().filter_map(|name| Some(schema.fields[schema.position(name)?].bit()));
         let outer_fields = self.fields;
         let was_in_field = self.is_in_field;
-        self.fields &= bits.fold(0, |all, bit| all | bit);
+        self.fields &= self.grammar.searched(bits.fold(0, |all, bit| all | bit));
         self.is_in_field = true;
         let node = self.factor();
         self.fields = outer_fields;
@@ -528,6 +551,11 @@ impl<'a> Parser<'a> {
 }
 
 impl Grammar<'_> {
+    /// The text fields that are searched if a query names these. Under NOFIELDS, those are all.
+    fn searched(&self, named: FieldMask) -> FieldMask {
+        if self.schema.options.contains(&"NOFIELDS") { FieldMask::MAX } else { named }
+    }
+
     /// Whether one of these text fields has the option PHONETIC.
     fn has_sounds(&self, fields: FieldMask) -> bool {
         self.schema.any_text(fields, |it| matches!(it.kind, Kind::Text { is_phonetic: true, .. }))
@@ -560,13 +588,18 @@ fn expand(node: &mut Node, grammar: &Grammar<'_>, language: Language) {
         _ => return,
     };
 
-    let groups = grammar.synonyms.get(word).into_iter().flatten();
+    let adds = |form| grammar.expander == Expander::All || grammar.expander == form;
+    let groups = grammar.synonyms.get(word).filter(|_| adds(Expander::Synonyms));
+    let groups = groups.into_iter().flatten();
     let mut terms = Vec::from_iter(groups.map(|group| text::marked(text::SYNONYM, group)));
-    if grammar.has_sounds(fields) {
+    if adds(Expander::Sound) && grammar.has_sounds(fields) {
         terms.extend(text::sound(word));
     }
     let is_stemmed = grammar.schema.any_text(fields, |field| !field.has(Flag::NoStem));
-    if is_stemmed && let Some(stem) = language.stem(word) {
+    if adds(Expander::Stem)
+        && is_stemmed
+        && let Some(stem) = language.stem(word)
+    {
         terms.push(text::marked(text::STEM, &stem));
         // A word that is its own stem is indexed without the mark.
         if stem != *word {

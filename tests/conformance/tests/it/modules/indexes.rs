@@ -364,7 +364,7 @@ fn a_directive_that_changes_results_works_or_is_refused() {
     }
 
     run(&mut client, "FT.SEARCH i one EXPANDER DEFAULT;CONFIG SET locale-collate C");
-    assert!(client.line("FT.SEARCH i one EXPANDER PHONETIC").error().is_some());
+    assert!(client.line("FT.SEARCH i one EXPANDER OTHER").error().is_some());
 
     client.ok("CONFIG SET search-cursor-max-idle 1");
     let page = client.line("FT.AGGREGATE i * WITHCURSOR COUNT 1");
@@ -396,6 +396,37 @@ fn an_index_without_frequencies_counts_each_word_once() {
         HSET b text 'one one two'
         FT.SEARCH i one NOCONTENT WITHSCORES SCORER TFIDF
         FT.SEARCH i one NOCONTENT WITHSCORES SCORER DISMAX",
+    );
+    pair.finish();
+}
+
+#[test]
+fn an_index_without_fields_finds_a_word_in_any_field() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        "FT.CREATE i NOFIELDS SCHEMA title TEXT body TEXT
+        HSET d title fox body dog
+        FT.SEARCH i @title:dog NOCONTENT
+        FT.SEARCH i @title:do* NOCONTENT
+        FT.SEARCH i -@title:dog NOCONTENT
+        FT.SEARCH i dog INFIELDS 1 title NOCONTENT",
+    );
+    pair.finish();
+}
+
+#[test]
+fn an_expander_adds_only_its_own_forms_of_a_word() {
+    let mut pair = crate::recorded_pair(&STACK, &[]);
+    pair.script(
+        "FT.CREATE i SCHEMA text TEXT PHONETIC dm:en n NUMERIC SORTABLE
+        FT.SYNUPDATE i group running jogging
+        HSET stem text runs n 1
+        HSET synonym text jogging n 2
+        HSET sound text runing n 3
+        FT.SEARCH i running NOCONTENT SORTBY n EXPANDER DEFAULT
+        FT.SEARCH i running NOCONTENT EXPANDER SYNONYM
+        FT.SEARCH i running NOCONTENT EXPANDER SBSTEM
+        FT.SEARCH i running NOCONTENT EXPANDER PHONETIC",
     );
     pair.finish();
 }

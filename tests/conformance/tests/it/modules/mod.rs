@@ -9,6 +9,7 @@ mod languages;
 pub(crate) mod real_text;
 mod search;
 mod settling;
+mod shapes;
 mod sketches;
 mod timeseries;
 mod together;
