@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::process::Command;
 use std::sync::{Mutex, mpsc};
 
 use ochre_base::rng::Rng;
@@ -54,6 +55,16 @@ impl Machine {
         // On a failing disk, PING gets MISCONF even during the load.
         wait_until("it has loaded", || !client.shown("DBSIZE").contains("LOADING"));
         Life { server, client, _service: service }
+    }
+
+    /// Runs the program with an option that ends it, such as `--erase-copies`. It must succeed.
+    pub(super) fn run(&self, disk: &TestDisk, option: &str) {
+        let socket = self.dir.join("disk");
+        let _service = Service::start(disk.clone(), &socket).unwrap();
+        let mut program = Command::new(Program::Ochre.find().unwrap());
+        program.env(SOCKET_VARIABLE, &socket).arg("--dir").arg(self.dir.path()).arg(option);
+        let output = program.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 }
 

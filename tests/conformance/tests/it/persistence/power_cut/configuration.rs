@@ -24,6 +24,18 @@ fn config_rewrite_and_acl_save_are_durable() {
     trial.run("ACL SETUSER ann").run("ACL SAVE").confirmed().cut_everywhere();
 }
 
+#[test]
+fn a_server_remembers_that_it_has_joined_or_left_a_group() {
+    let mut trial = Trial::observing("", |client| client.shown("PING"));
+    for (replicas, is_member) in [(1, true), (0, false)] {
+        trial.run(&format!("CONFIG SET min-sync-replicas {replicas}"));
+        for outcome in trial.disk.image().power_cuts() {
+            let has_mark = outcome.image.files().any(|(path, _)| path.ends_with("sync.on"));
+            assert_eq!(has_mark, is_member, "{}", outcome.description);
+        }
+    }
+}
+
 /// Asks a sentinel for its vote in epoch 7. The candidate's ID repeats `letter`.
 fn is_granted(client: &mut Client, letter: &str) -> bool {
     let address = client.line("SENTINEL GET-MASTER-ADDR-BY-NAME m");

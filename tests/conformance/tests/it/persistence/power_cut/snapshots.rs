@@ -1,9 +1,10 @@
 //! Power cuts during saves, full synchronizations, backups and restores.
 
+use ochre_disk::testing::TestDisk;
 use ochre_testkit::raw::wait_until;
 
 use super::ALWAYS;
-use crate::persistence::machine::{await_idle, await_info, noise};
+use crate::persistence::machine::{Machine, await_idle, await_info, noise};
 use crate::persistence::trial::Trial;
 use crate::replication::replica::ochre;
 
@@ -86,5 +87,17 @@ fn a_reported_backup_is_restored_through_any_power_cut() {
             assert!(outcome.image.files().all(|file| file.0 != path || file.1 == whole));
         }
         trial.cut_from(first);
+    }
+}
+
+#[test]
+fn an_erased_copy_does_not_return() {
+    let machine = Machine::new("");
+    let mut image = machine.empty_image();
+    image.put(&machine.dir.join("dump.rdb.before-resync"), b"a secret");
+    let disk = TestDisk::new(image);
+    machine.run(&disk, "--erase-copies");
+    for outcome in disk.image().power_cuts() {
+        assert_eq!(outcome.image.files().count(), 0, "{}", outcome.description);
     }
 }
