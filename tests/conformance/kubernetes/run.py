@@ -3,7 +3,8 @@
 
 Each mode is installed under "restricted" Pod Security and a ResourceQuota, and clients write to it throughout.
 An event fails if a release does not become whole by itself, or loses a write that it must keep. The output is a
-table of the longest times without writes. All releases share the cores, so name one to measure it.
+table of the longest times without writes. All releases share the cores, so name one to measure it. On two slow
+cores they starve each other into timeouts, so run a few at a time with `--releases`.
 """
 
 import argparse
