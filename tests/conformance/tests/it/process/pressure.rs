@@ -276,7 +276,6 @@ fn a_large_reply_waits_for_those_that_are_being_sent() {
         let mut readers = [(); 8].map(|()| server.client());
         server.signal("-STOP");
         readers.iter_mut().for_each(|reader| reader.send_raw(request.as_bytes()));
-        server.signal("-CONT");
 
         std::thread::scope(|scope| {
             for reader in &mut readers {
@@ -285,6 +284,8 @@ fn a_large_reply_waits_for_those_that_are_being_sent() {
                     assert_eq!(last.error(), None);
                 });
             }
+            // The readers come first, because the server waits only briefly for a reply that nobody reads.
+            server.signal("-CONT");
         });
     }
     assert_peak_below(&server, CONTAINER);
