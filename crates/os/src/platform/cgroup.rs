@@ -1,4 +1,4 @@
-//! The memory limits of Linux's control groups, in both versions.
+//! The limits of Linux's control groups, in both versions.
 //!
 //! A group's usage includes the page cache and the program's code, which the kernel drops before it
 //! kills. So this module adds up only the fields of `memory.stat` that it cannot drop.
@@ -17,7 +17,8 @@ struct Version {
     /// The text before the group's path in `/proc/self/cgroup`.
     marker: &'static str,
     root: &'static str,
-    limit_file: &'static str,
+    /// The files with a limit. Above `memory.high` the kernel does not kill, but it stalls the group.
+    limit_files: &'static [&'static str],
     /// The fields of `memory.stat` whose memory the kernel cannot reclaim.
     unreclaimable: &'static [&'static str],
 }
@@ -26,7 +27,7 @@ const VERSIONS: [Version; 2] = [
     Version {
         marker: "0::",
         root: "/sys/fs/cgroup",
-        limit_file: "memory.max",
+        limit_files: &["memory.max", "memory.high"],
         unreclaimable: &[
             "anon",
             "shmem",
@@ -39,7 +40,7 @@ const VERSIONS: [Version; 2] = [
     Version {
         marker: ":memory:",
         root: "/sys/fs/cgroup/memory",
-        limit_file: "memory.limit_in_bytes",
+        limit_files: &["memory.limit_in_bytes"],
         unreclaimable: &["total_rss", "total_shmem"],
     },
 ];
@@ -53,21 +54,55 @@ pub(super) fn limited_groups(read: impl Fn(&str) -> Option<String>) -> Vec<Group
     let mut groups = Vec::new();
 
     for version in &VERSIONS {
-        let own = memberships.lines().find_map(|line| Some(line.split_once(version.marker)?.1));
-        for directory in Path::new(own.unwrap_or("/")).ancestors() {
+        let mut is_innermost = true;
+        for directory in directories(&memberships, version.marker) {
             let file = |name| read(&format!("{}{}", version.root, directory.join(name).display()));
+            let texts = Vec::from_iter(version.limit_files.iter().copied().filter_map(file));
+            let own = texts.iter().filter_map(|text| parse_limit(text)).min();
+            if texts.is_empty() || !(std::mem::take(&mut is_innermost) || own.is_some()) {
+                continue;
+            }
 
-            let limit = file(version.limit_file).and_then(|text| text.trim().parse().ok());
-            let Some(limit) = limit.filter(|limit: &u64| *limit < NO_LIMIT) else { continue };
-
+            // A container cannot see the groups above its own, but version 1 tells it their limit.
             let stat = file("memory.stat").unwrap_or_default();
-            groups.push(GroupMemory {
+            let inherited =
+                stat.lines().find_map(|it| it.strip_prefix("hierarchical_memory_limit "));
+            let limit = own.into_iter().chain(inherited.and_then(parse_limit)).min();
+            groups.extend(limit.map(|limit| GroupMemory {
                 limit: usize::try_from(limit).unwrap_or(usize::MAX),
                 unreclaimable: sum_of(&stat, version.unreclaimable),
-            });
+            }));
         }
     }
     groups
+}
+
+/// The lowest CPU quota of the groups around this process, in percent of one CPU.
+pub(super) fn cpu_quota(read: impl Fn(&str) -> Option<String>) -> Option<u64> {
+    let memberships = read("/proc/self/cgroup").unwrap_or_default();
+    let percent =
+        |quota: &str, period: &str| (100 * parse_limit(quota)?).checked_div(parse_limit(period)?);
+
+    let of_version_2 = directories(&memberships, "0::").filter_map(|directory| {
+        let text = read(&format!("/sys/fs/cgroup{}", directory.join("cpu.max").display()))?;
+        text.split_once(' ').and_then(|(quota, period)| percent(quota, period))
+    });
+    let marker = if memberships.contains(":cpu:") { ":cpu:" } else { ":cpu,cpuacct:" };
+    let of_version_1 = directories(&memberships, marker).filter_map(|directory| {
+        let file = |name| read(&format!("/sys/fs/cgroup/cpu{}", directory.join(name).display()));
+        percent(&file("cpu.cfs_quota_us")?, &file("cpu.cfs_period_us")?)
+    });
+    of_version_2.chain(of_version_1).min()
+}
+
+/// This process's group in one hierarchy, and the groups above it.
+fn directories<'a>(memberships: &'a str, marker: &str) -> std::path::Ancestors<'a> {
+    let own = memberships.lines().find_map(|line| Some(line.split_once(marker)?.1));
+    Path::new(own.unwrap_or("/")).ancestors()
+}
+
+fn parse_limit(text: &str) -> Option<u64> {
+    text.trim().parse().ok().filter(|limit| *limit < NO_LIMIT)
 }
 
 /// The sum of some fields of a `memory.stat`.
@@ -114,5 +149,50 @@ mod tests {
 
         files[2].1 = "9223372036854771712\n";
         assert_eq!(groups(&files), []);
+    }
+
+    #[test]
+    fn version_1_has_the_limit_of_a_group_that_the_container_cannot_see() {
+        let files = [
+            ("/proc/self/cgroup", "4:memory:/ecs/task/container\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "hierarchical_memory_limit 268435456\ntotal_rss 7\n",
+            ),
+        ];
+        assert_eq!(groups(&files), [(256 << 20, 7)]);
+    }
+
+    #[test]
+    fn version_2_counts_the_limit_at_which_the_kernel_stalls() {
+        let files = [
+            ("/proc/self/cgroup", "0::/\n"),
+            ("/sys/fs/cgroup/memory.max", "max\n"),
+            ("/sys/fs/cgroup/memory.high", "1048576\n"),
+        ];
+        assert_eq!(groups(&files), [(1 << 20, 0)]);
+    }
+
+    #[test]
+    fn both_versions_give_the_lowest_cpu_quota() {
+        let quota = |files: &[(&str, &str)]| {
+            cpu_quota(|path| Some(files.iter().find(|it| it.0 == path)?.1.to_owned()))
+        };
+        let version_2 = [
+            ("/proc/self/cgroup", "0::/pod/ochre\n"),
+            ("/sys/fs/cgroup/pod/ochre/cpu.max", "max 100000\n"),
+            ("/sys/fs/cgroup/pod/cpu.max", "50000 100000\n"),
+        ];
+        assert_eq!((quota(&version_2), quota(&version_2[..2])), (Some(50), None));
+
+        let mut version_1 = [
+            ("/proc/self/cgroup", "3:cpu,cpuacct:/docker/ab12\n"),
+            ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
+            ("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "150000\n"),
+        ];
+        assert_eq!(quota(&version_1), Some(150));
+        version_1[2].1 = "-1\n";
+        assert_eq!(quota(&version_1), None);
     }
 }

@@ -115,8 +115,23 @@ pub fn total_memory() -> Option<usize> {
 
 /// The memory that the machine can give without swapping, in bytes.
 pub fn available_memory() -> Option<usize> {
-    let text = read("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    kilobyte_field("/proc/meminfo", "MemAvailable:")
+}
+
+/// The swap space that the machine has left, in bytes.
+pub fn free_swap() -> Option<usize> {
+    kilobyte_field("/proc/meminfo", "SwapFree:")
+}
+
+/// The pages of this process that are swapped out, in bytes.
+pub fn swapped_memory() -> Option<usize> {
+    kilobyte_field("/proc/self/status", "VmSwap:")
+}
+
+/// The bytes in a line such as `MemAvailable:  512 kB`.
+fn kilobyte_field(path: &str, name: &str) -> Option<usize> {
+    let text = read(path).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kb: usize = line.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kb.saturating_mul(1024))
 }
@@ -137,6 +152,11 @@ pub fn process_memory() -> Option<ProcessMemory> {
 /// The control groups around this process that limit its memory.
 pub fn limited_groups() -> Vec<GroupMemory> {
     cgroup::limited_groups(|path| read(path).ok())
+}
+
+/// The CPU quota of this process's control groups, in percent of one CPU.
+pub fn cpu_quota() -> Option<u64> {
+    cgroup::cpu_quota(|path| read(path).ok())
 }
 
 /// Allows or forbids transparent huge pages for this process.

@@ -37,7 +37,7 @@ pub struct ProcessMemory {
 /// The memory of a control group that has a limit, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct GroupMemory {
-    /// The usage at which the kernel kills a process of the group.
+    /// The usage at which the kernel kills or stalls a process of the group.
     pub limit: usize,
     /// The memory of all its processes that the kernel cannot reclaim; 0 if it is unknown.
     pub unreclaimable: usize,

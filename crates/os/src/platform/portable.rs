@@ -115,6 +115,16 @@ pub fn available_memory() -> Option<usize> {
     machine_memory(System::available_memory)
 }
 
+/// The swap space that the machine has left, in bytes.
+pub fn free_swap() -> Option<usize> {
+    machine_memory(System::free_swap)
+}
+
+/// The pages of this process that are swapped out are unknown.
+pub fn swapped_memory() -> Option<usize> {
+    None
+}
+
 /// The memory of this process.
 pub fn process_memory() -> Option<ProcessMemory> {
     let mut system = system()?;
@@ -134,6 +144,11 @@ pub fn process_memory() -> Option<ProcessMemory> {
 /// There are no control groups.
 pub fn limited_groups() -> Vec<GroupMemory> {
     Vec::new()
+}
+
+/// There is no quota without control groups.
+pub fn cpu_quota() -> Option<u64> {
+    None
 }
 
 /// Fails: there are no transparent huge pages.
