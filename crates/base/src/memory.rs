@@ -17,7 +17,7 @@
 //! - All that a thread allocates during a [`Working`] span belongs to that work. The rest that
 //!   outlives the span is counted at its end, in one step. So other threads never see a command's
 //!   temporary memory.
-//! - Memory that lasts, but that eviction cannot free, is declared with an [`Uncounted`].
+//! - Memory that lasts, but that eviction cannot free, is declared as a holder's: see [`crate::ledger`].
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -25,8 +25,9 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crate::clock::SteadyTime;
 use ochre_os::process::Local;
-use ochre_os::simulation::{PROCESSES_MAX, charged_process};
+use ochre_os::simulation::{PROCESSES_MAX, ProcessId, charged_process};
 
+use crate::ledger::holder::ROWS;
 use crate::padded::CachePadded;
 
 /// Number of per-thread counters, more than a server has threads. The last counter is shared.
@@ -42,11 +43,18 @@ struct Slot {
     uncounted: AtomicI64,
     /// The part of [`counted`] that is not in [`TOTAL`].
     counted: AtomicI64,
+    /// The bytes of each row of the table of holders.
+    held: [AtomicI64; ROWS.len()],
 }
 
 impl Slot {
     const fn new() -> Self {
-        Self { used: AtomicI64::new(0), uncounted: AtomicI64::new(0), counted: AtomicI64::new(0) }
+        Self {
+            used: AtomicI64::new(0),
+            uncounted: AtomicI64::new(0),
+            counted: AtomicI64::new(0),
+            held: [const { AtomicI64::new(0) }; ROWS.len()],
+        }
     }
 }
 
@@ -59,8 +67,8 @@ static STEP: AtomicUsize = AtomicUsize::new(STEP_MAX);
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: Local<AtomicI64> = Local::new(AtomicI64::new(0));
-/// Bytes of all [`Incoming`] values.
-static INCOMING: Local<AtomicI64> = Local::new(AtomicI64::new(0));
+/// The highest [`used`] of each simulated process, after any allocation.
+static SIMULATED_PEAKS: [AtomicI64; PROCESSES_MAX] = [const { AtomicI64::new(0) }; PROCESSES_MAX];
 
 thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
@@ -88,7 +96,7 @@ fn slot() -> usize {
 }
 
 #[inline(always)]
-fn change(counter: fn(&Slot) -> &AtomicI64, delta: i64) {
+fn change(counter: impl Fn(&Slot) -> &AtomicI64, delta: i64) {
     if let Some(process) = charged_process() {
         counter(&SIMULATED[process]).fetch_add(delta, Ordering::Relaxed);
         return;
@@ -146,6 +154,15 @@ fn change_used(delta: i64) {
 #[inline]
 pub fn add(bytes: usize) {
     change_used(bytes as i64);
+    if let Some(process) = charged_process() {
+        let used = SIMULATED[process].used.load(Ordering::Relaxed);
+        SIMULATED_PEAKS[process].fetch_max(used, Ordering::Relaxed);
+    }
+}
+
+/// The most bytes that a simulated process has ever had in use.
+pub fn peak_of(process: ProcessId) -> usize {
+    SIMULATED_PEAKS[process].load(Ordering::Relaxed) as usize
 }
 
 /// Counts `bytes` as no longer in use.
@@ -237,79 +254,19 @@ pub const fn occupied(size: usize) -> usize {
     if size > 8 * PAGE { size.next_multiple_of(PAGE) } else { class(size) }
 }
 
-/// Bytes that eviction cannot free, such as a snapshot's copies or the replies of a client that does
-/// not read. They are part of [`used`], but not of [`counted`], until this value is dropped.
-#[derive(Debug, Default)]
-pub struct Uncounted(usize);
-
-impl Uncounted {
-    /// Excludes `bytes` bytes from the memory that counts against `maxmemory`.
-    pub fn new(bytes: usize) -> Self {
-        let mut uncounted = Self(0);
-        uncounted.set(bytes);
-        uncounted
-    }
-
-    /// Number of bytes that this value excludes from `maxmemory`.
-    pub fn bytes(&self) -> usize {
-        self.0
-    }
-
-    /// Sets the number of bytes that are excluded from `maxmemory`.
-    #[inline]
-    pub fn set(&mut self, bytes: usize) {
-        if bytes != self.0 {
-            let delta = bytes as i64 - self.0 as i64;
-            change(|slot| &slot.uncounted, delta);
-            count(-delta);
-            self.0 = bytes;
-        }
-    }
-
-    /// Excludes `bytes` more from `maxmemory`.
-    #[inline]
-    pub fn add(&mut self, bytes: usize) {
-        self.set(self.0 + bytes);
-    }
-
-    /// Lets `bytes` of the excluded memory count against `maxmemory` again.
-    pub fn sub(&mut self, bytes: usize) {
-        self.set(self.0.saturating_sub(bytes));
-    }
-}
-
-impl Drop for Uncounted {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
-
-/// Bytes of a large command on its way in, for which eviction makes room until this value is dropped.
-/// They are not part of [`counted`], so they never cause a refusal.
-#[derive(Debug, Default)]
-pub struct Incoming(usize);
-
-impl Incoming {
-    /// Sets the number of bytes.
-    #[inline]
-    pub fn set(&mut self, bytes: usize) {
-        if bytes != self.0 {
-            INCOMING.get().fetch_add(bytes as i64 - self.0 as i64, Ordering::Relaxed);
-            self.0 = bytes;
-        }
-    }
-}
-
-impl Drop for Incoming {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
-
-/// The level to which eviction lowers [`counted`]: `maxmemory`, less the bytes of all [`Incoming`] values.
+/// Changes the bytes of a holder. If they are allocated, they leave [`counted`].
 #[inline]
-pub fn eviction_target(maxmemory: usize) -> usize {
-    maxmemory.saturating_sub(INCOMING.get().load(Ordering::Relaxed).max(0) as usize)
+pub(crate) fn hold(holder: usize, delta: i64, is_allocated: bool) {
+    change(|slot| &slot.held[holder], delta);
+    if is_allocated {
+        change(|slot| &slot.uncounted, delta);
+        count(-delta);
+    }
+}
+
+/// The bytes that a holder has declared. O(slots).
+pub(crate) fn held(holder: usize) -> usize {
+    sum(|slot| slot.held[holder].load(Ordering::Relaxed)).max(0) as usize
 }
 
 #[inline]
@@ -326,7 +283,7 @@ pub fn used() -> usize {
     sum(|slot| slot.used.load(Ordering::Relaxed)).max(0) as usize
 }
 
-/// Bytes of all [`Uncounted`] values. O(slots).
+/// Bytes in use that holders have declared, which eviction cannot free. O(slots).
 pub fn uncounted() -> usize {
     sum(|slot| slot.uncounted.load(Ordering::Relaxed)).max(0) as usize
 }
@@ -474,7 +431,7 @@ mod tests {
         inner.transfer_to_parent(30);
         drop(inner);
         assert_eq!(counted(), before + 7);
-        let declared = Uncounted::new(1030);
+        let declared = crate::ledger::Held::<crate::ledger::holder::Server>::new(1030);
         drop(outer);
         assert_eq!(counted(), before + 7);
         drop(declared);

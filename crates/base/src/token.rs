@@ -10,14 +10,15 @@
 //!   must ask before its first change. `should_continue` is always true for it.
 //!
 //! The budget limits the thread's net allocation since [`Budget::begin`]. Its memory comes from the
-//! [`pool`]. The command's [`Phase`] decides what happens when either runs out.
+//! [`ledger`]. The command's [`Phase`] decides what happens when either runs out.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use crate::clock::Ticks;
+use crate::ledger::holder::Priority;
+use crate::ledger::{self, Denial, Loan, Request, Room};
 use crate::memory;
-use crate::pool::{self, Denial, Loan, Request};
 
 /// Steps between two polls of the [`Watch`]. A step is work of some ten nanoseconds.
 const STEPS: usize = 8192;
@@ -52,11 +53,11 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
 /// The progress of a command, script or transaction. A later phase has a stronger claim to memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// The command has had no effect. The pool may preempt it, and the engine then runs it again.
+    /// The command has had no effect. Another one may preempt it, and the engine then runs it again.
     Restartable,
     /// The command has changed no data, but cannot be repeated.
     Running,
-    /// The command has changed data. Its limit no longer applies; only an empty pool stops it.
+    /// The command has changed data. Its limit no longer applies; only the end of all memory stops it.
     Written,
     /// The command comes from the primary or a file, and is never refused.
     Unlimited,
@@ -67,27 +68,30 @@ struct Account {
     /// The thread's net allocated bytes when the budget began.
     base: i64,
     limit: usize,
-    /// The bytes that the command may hold without asking again.
+    /// The bytes that the ledger lets the command hold.
     granted: usize,
+    /// Further bytes of the loan, which are for later commands of the transaction: see [`set_aside`].
+    set_aside: usize,
     loan: Option<Loan>,
     phase: Phase,
     /// The answer to the latest request that was not granted.
     denial: Option<Denial>,
-    is_detached: bool,
 }
 
 const UNLIMITED: Account = Account {
     base: 0,
     limit: usize::MAX,
     granted: usize::MAX,
+    set_aside: 0,
     loan: None,
     phase: Phase::Unlimited,
     denial: None,
-    is_detached: false,
 };
 
 thread_local! {
     static ACCOUNT: Cell<Account> = const { Cell::new(UNLIMITED) };
+    /// In a debug build, the most bytes that the command has had beyond its grant and the reserve.
+    static OVERDRAWN: Cell<usize> = const { Cell::new(0) };
     static IS_STOPPABLE: Cell<bool> = const { Cell::new(false) };
     /// The reason for which the read has stopped. Only set inside [`stoppable`].
     static STOPPED: Cell<Option<Stop>> = const { Cell::new(None) };
@@ -120,7 +124,7 @@ impl Budget {
         Self(ACCOUNT.replace(Account {
             base: memory::of_thread(),
             limit,
-            granted: limit.min(pool::step()),
+            granted: ledger::step(),
             phase: Phase::Running,
             ..UNLIMITED
         }))
@@ -166,12 +170,7 @@ impl Drop for Narrowed {
 
 #[inline]
 fn set_limit(limit: usize) {
-    update(|account| {
-        account.limit = limit;
-        if account.phase < Phase::Written {
-            account.granted = account.granted.min(limit);
-        }
-    });
+    update(|account| account.limit = limit);
 }
 
 /// The phase of the running command.
@@ -180,7 +179,7 @@ pub fn phase() -> Phase {
     ACCOUNT.get().phase
 }
 
-/// Lets the pool preempt a command that has just begun. The caller must ask [`must_restart`] later.
+/// Lets others preempt a command that has just begun. The caller must ask [`must_restart`] later.
 #[inline]
 pub fn allow_restart() {
     if phase() == Phase::Running {
@@ -194,14 +193,14 @@ pub fn advance(phase: Phase) {
     update(|account| account.phase = account.phase.max(phase));
 }
 
-/// Whether the pool has preempted the command, so that it must end without effect and run again.
+/// Whether another command has preempted this one, so that it must end without effect and run again.
 #[inline]
 pub fn must_restart() -> bool {
     let account = ACCOUNT.get();
     account.denial == Some(Denial::Preempted) && account.phase == Phase::Restartable
 }
 
-/// Like [`must_restart`], but first asks the pool whether another command waits for this one's memory.
+/// Like [`must_restart`], but first asks the ledger whether another command waits for this one's memory.
 pub fn poll_preemption() -> bool {
     if phase() == Phase::Restartable && ACCOUNT.get().loan.is_some_and(Loan::is_preempted) {
         update(|account| account.denial = Some(Denial::Preempted));
@@ -228,9 +227,52 @@ pub fn forget_denial() {
     }
 }
 
-/// Records whether the command works on detached keys, and so holds no shard lock.
-pub fn set_detached(is_detached: bool) {
-    update(|account| account.is_detached = is_detached);
+/// Shows the commands that wait for this one's memory that it still runs, so that they go on waiting.
+#[inline]
+pub fn show_life() {
+    if let Some(loan) = ACCOUNT.get().loan {
+        loan.show_life();
+    }
+}
+
+/// Makes the `room` that was taken for a command its loan, of which nothing is granted until [`draw`].
+/// So no reply can use up what a later write of the same transaction needs.
+#[cold]
+pub fn set_aside(_room: &Room, bytes: usize) {
+    if phase() != Phase::Unlimited && bytes > ledger::step() {
+        let loan = ACCOUNT.get().loan.unwrap_or_else(Loan::begin);
+        update(|account| *account = Account { loan: Some(loan), set_aside: bytes, ..*account });
+    }
+}
+
+/// Grants up to `bytes` of what [`set_aside`] has kept.
+#[inline]
+pub fn draw(bytes: impl FnOnce() -> usize) {
+    if ACCOUNT.get().set_aside > 0 {
+        let bytes = bytes();
+        update(|account| {
+            let bytes = bytes.min(account.set_aside);
+            account.set_aside -= bytes;
+            account.granted += bytes;
+        });
+        show_life();
+    }
+}
+
+/// Notes in a debug build whether the command has allocated more than the whole reserve without asking.
+#[inline]
+pub(crate) fn audit() {
+    if cfg!(debug_assertions) {
+        let allowed = ACCOUNT.get().granted.saturating_add(Priority::Low as usize * ledger::step());
+        OVERDRAWN.set(OVERDRAWN.get().max(spent().saturating_sub(allowed)));
+    }
+}
+
+/// The bytes beyond the reserve that commands have allocated without asking, since the last call. Only a debug
+/// build counts them.
+pub fn take_overdraft() -> usize {
+    audit();
+    OVERDRAWN.take()
 }
 
 /// The bytes that the command has allocated so far, and not freed.
@@ -248,16 +290,17 @@ pub fn reserve(bytes: usize) -> Result<(), Stop> {
 /// Whether the budget has room for `bytes` more. A refusal does not stop the command.
 #[inline]
 pub fn has_room(bytes: usize) -> bool {
-    is_granted(bytes) || grant(bytes, phase(), ACCOUNT.get().limit)
+    let Account { granted, limit, .. } = ACCOUNT.get();
+    spent().saturating_add(bytes) <= granted.min(limit) || grant(bytes, phase(), limit)
 }
 
-/// Like [`has_room`], but asks only the pool. For a caller that enforces a limit of its own.
+/// Like [`has_room`], but without the command's limit. For a caller that enforces a limit of its own.
 #[inline]
-pub fn pool_has_room(bytes: usize) -> bool {
+pub fn is_covered(bytes: usize) -> bool {
     is_granted(bytes) || grant(bytes, phase(), usize::MAX)
 }
 
-/// Like [`has_room`], for a command that may be in the middle of a change. Only an empty pool refuses.
+/// Like [`has_room`], for a command that may be in the middle of a change. Only the end of all memory refuses.
 pub fn demand(bytes: usize) -> bool {
     is_granted(bytes) || grant(bytes, Phase::Written, usize::MAX)
 }
@@ -267,7 +310,7 @@ fn is_granted(bytes: usize) -> bool {
     spent().saturating_add(bytes) <= ACCOUNT.get().granted
 }
 
-/// Asks the pool for `bytes` and one more step, with the claim of `phase`.
+/// Asks the ledger for `bytes` and one more step, with the claim of `phase`.
 #[cold]
 fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
     let held = spent();
@@ -280,24 +323,24 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
     let mut account = ACCOUNT.get();
     let result = if needed > limit && !has_written {
         Err(Denial::Exhausted)
+    } else if needed <= account.granted {
+        return true;
     } else {
         let next_copy = memory::largest_growth().min(held);
+        let is_write = has_written && !IS_STOPPABLE.get();
         account.loan.get_or_insert_with(Loan::begin).extend(Request {
             held,
-            wanted: bytes.saturating_add(pool::step() + next_copy),
+            wanted: bytes.saturating_add(ledger::step() + next_copy + account.set_aside),
             is_restartable: phase == Phase::Restartable,
-            has_written,
-            is_optional: !has_written || IS_STOPPABLE.get(),
-            is_detached: account.is_detached,
+            priority: if is_write { Priority::High } else { Priority::Low },
         })
     };
 
     match result {
-        Ok(()) => account.granted = needed.saturating_add(pool::step()),
+        Ok(()) => account.granted = needed.saturating_add(ledger::step()),
         Err(denial) => account.denial = Some(denial),
     }
     ACCOUNT.set(account);
-    set_limit(account.limit);
     result.is_ok()
 }
 
@@ -340,6 +383,7 @@ pub fn is_stoppable() -> bool {
 #[cold]
 pub fn poll() -> Result<(), Stop> {
     STEPS_LEFT.set(STEPS);
+    show_life();
     if !IS_STOPPABLE.get() {
         return Ok(());
     }
@@ -404,7 +448,6 @@ pub fn with_separate_budget<R>(work: impl FnOnce() -> R) -> R {
     let result = work();
 
     update(|account| *account = Account { loan: account.loan, granted: account.granted, ..outer });
-    set_limit(outer.limit);
     IS_STOPPABLE.set(was_stoppable);
     STOPPED.set(stopped);
     result

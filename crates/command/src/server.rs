@@ -29,9 +29,9 @@ pub trait Server: Sync {
         Ticks::ZERO
     }
 
-    /// Whether the building of derived data, such as an index, must pause for lack of memory.
-    fn is_too_full_to_build(&self) -> bool {
-        false
+    /// Whether the building of derived data, such as an index, has the memory to go on.
+    fn may_build(&self) -> bool {
+        true
     }
 
     /// Reports that all databases were flushed.

@@ -15,6 +15,7 @@ use std::ops::Range;
 
 use bitflags::bitflags;
 
+pub use crate::copies::Copies;
 use crate::ctx::Ctx;
 pub use crate::extent::{Estimate, Extent, FEW, Preview};
 pub use crate::facts::{Channels, Databases, ScriptArgument};
@@ -459,6 +460,8 @@ pub struct CommandSpec {
     pub element: u8,
     /// The number of elements that the command visits.
     pub extent: Extent,
+    /// The copies that the command makes of its arguments.
+    pub copies: Copies,
     /// Refines the extent for a call on a large value.
     pub estimate: Option<Estimate>,
     /// The handler. Session commands run in the engine instead.
@@ -512,6 +515,7 @@ impl CommandSpec {
             cluster_error: None,
             element: 0,
             extent: Extent::Few,
+            copies: Copies::None.or_of(flags),
             estimate: None,
             handler,
             since: "1.0.0",
@@ -534,6 +538,13 @@ impl CommandSpec {
     /// Adds flags.
     pub const fn with(mut self, flags: Flags) -> Self {
         self.flags = self.flags.union(flags);
+        self.copies = self.copies.or_of(flags);
+        self
+    }
+
+    /// States the copies of the arguments, where the flags do not: see [`Copies`].
+    pub const fn copies(mut self, copies: Copies) -> Self {
+        self.copies = copies;
         self
     }
 

@@ -226,6 +226,20 @@ async function keyspace() {
   );
 }
 
+/** The holders of memory that have any, the largest first. */
+async function holders() {
+  const prefix = 'mem_holder_';
+  const rows = Object.entries(S.info)
+    .filter(([name]) => name.startsWith(prefix))
+    .map(([name, row]) => ({ name: name.slice(prefix.length), bytes: Number(partsOf(row).bytes) }))
+    .filter(it => it.bytes > 0)
+    .sort((a, b) => b.bytes - a.bytes);
+  return table(
+    [t('Holder'), [t('Memory'), 'num']],
+    rows.map(it => [mono(it.name), size(it.bytes)]),
+  );
+}
+
 /** @param {ServerEvent[]} events */
 export const eventTable = events =>
   table(
@@ -266,6 +280,8 @@ export const overview = () => [
       {},
       heading('h2', t('Databases')),
       region(keyspace, 5),
+      heading('h2', t('Who has the memory')),
+      region(holders, 5),
       heading('h2', t('What memory would buy')),
       region(sizing, 5),
     ),

@@ -558,11 +558,17 @@ export const zh = {
   'This replica has not finished its synchronization': '此副本尚未完成同步',
   'It has lacked the writes of its primary for {0}.': '它缺少主节点的写入已有 {0}。',
   'The container has a memory limit, but maxmemory is not set': '容器有内存上限，但未设置 maxmemory',
-  'The kernel kills the server at {0}. Set maxmemory below that, in bytes or as a percentage.':
-    '内存达到 {0} 时内核会杀死服务器。请把 maxmemory 设得更低，可用字节数或百分比。',
+  'The server refuses writes at {0}, and evicts nothing. Set maxmemory below that, in bytes or as a percentage.':
+    '内存达到 {0} 时服务器会拒绝写入，且不会淘汰键。请把 maxmemory 设得更低，可用字节数或百分比。',
+  'This replica has no memory for the writes of its primary': '此副本没有内存来容纳主节点的写入',
+  'It has stopped applying them at {0}. Give it as much memory as the primary has.':
+    '它在 {0} 处停止了应用写入。请给它与主节点一样多的内存。',
+  'The server has reached its limit of {0}, and holds writes back': '服务器已达到 {0} 的上限，写入被暂缓',
+  'Who has the memory': '内存被谁占用',
+  'Holder': '持有者',
   '{0} are in use that eviction cannot free': '有 {0} 内存无法通过淘汰释放',
-  'Look for a slow snapshot, a replica that lags, or many connections.':
-    '请检查是否有缓慢的快照、落后的副本或大量连接。',
+  'The holder {0} has {1}. INFO memory lists all holders, and the page on memory explains them.':
+    '持有者 {0} 占用 {1}。INFO memory 会列出所有持有者，内存一页对它们有说明。',
   'Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them.':
     '客户端读取回复太慢。可在 CLIENT LIST 中查看 omem，并用 maxmemory-clients 加以限制。',
   'The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.':

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::clock::{SteadyTime, Ticks};
+use ochre_base::ledger::{self, Fill, Held, holder};
 use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
@@ -116,7 +117,7 @@ impl Stopwatch {
 pub(crate) struct CommandList {
     pub(crate) form: (Compat, ochre_resp::Protocol),
     pub(crate) bytes: Vec<u8>,
-    pub(crate) _size: ochre_base::memory::Uncounted,
+    pub(crate) _size: Held<holder::Server>,
 }
 
 /// One server's state, shared by all of its threads.
@@ -640,14 +641,14 @@ fn loops_for_memory(maxmemory: usize) -> usize {
 
 /// A command may use all free memory, but only a quarter of a limited address space. The allocator
 /// never returns address space, so later commands would lack it. A container's limit can change, so it
-/// is left to the pool.
+/// is left to the ledger.
 fn default_budget(facts: &crate::host::Facts) -> usize {
     let share = facts.address_space_max.map(|bytes| bytes / 4);
     share.into_iter().chain(facts.system_memory).min().unwrap_or(isize::MAX as usize)
 }
 
 impl ochre_command::server::Server for Engine {
-    fn is_too_full_to_build(&self) -> bool {
+    fn may_build(&self) -> bool {
         let runtime = self.runtime();
         let is_limited = runtime.maxmemory > 0
             && !(self.primary_link.is_on() && runtime.settings.replica.ignore_maxmemory);
@@ -655,9 +656,12 @@ impl ochre_command::server::Server for Engine {
             && !self.services.has_eviction_failed.load(Ordering::Relaxed);
 
         // The margin lets a full server rebuild its indexes after a restart.
-        let limit = runtime.maxmemory.saturating_add(runtime.maxmemory / 16);
-        is_limited && !can_evict && ochre_base::memory::counted() > limit
-            || ochre_base::pool::is_nearly_empty()
+        if is_limited && !can_evict && ledger::fill(runtime.maxmemory, 0) == Fill::FarOver {
+            return false;
+        }
+        // What commands and buffers will give back is no reason to let the queries fail.
+        let room = ledger::take::<holder::Data>(ledger::step());
+        room.err().is_none_or(|lack| lack.bytes <= lack.returnable)
     }
 
     fn newest_subscription(&self) -> u64 {

@@ -195,11 +195,6 @@ pub trait Allocator {
     /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
     fn memory_facts(&self) -> MemoryFacts;
 
-    /// Whether the process can allocate so many more bytes within its limits.
-    fn has_room(&self, _bytes: usize) -> bool {
-        true
-    }
-
     /// Returns unused memory to the operating system, for MEMORY PURGE.
     fn purge_memory(&self);
 

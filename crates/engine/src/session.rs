@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_acl::User;
 use ochre_base::clock::{SteadyTime, Ticks};
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::ledger::{Claim, Held, holder};
+use ochre_base::memory::occupied;
 use ochre_base::recipient::Recipient;
 use ochre_command::fieldsets::Fieldsets;
 use ochre_keyspace::admission::queue::Ticket;
@@ -20,14 +21,13 @@ use ochre_replication::group::{PsyncGrant, Status};
 use ochre_replication::interleave::Offer;
 use ochre_replication::lineage::{Lineage, Relation};
 use ochre_resp::Protocol;
-use ochre_resp::request::LargeArgument;
-use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::clients::{ClientInfo, FLAG_DISMISSED, FLAG_PRIMARY_PORT};
 use crate::state::group::leader_term::HeldOutput;
 use crate::state::mailbox::Push;
+use crate::state::multi::Multi;
 use crate::state::primary_port::{Introduction, RelayingNode};
 use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
@@ -35,71 +35,6 @@ use crate::state::slot_migration::Move;
 use crate::state::slot_stats::OpenCall;
 use crate::state::transfer::{SnapshotFile, SnapshotKind, StreamReader};
 use crate::state::wait::{self, Reason};
-
-/// Commands queued since MULTI.
-#[derive(Debug, Default)]
-pub struct Multi {
-    /// The queued commands, in order.
-    pub queue: Vec<Queued>,
-    /// Total size of the queued arguments, in bytes.
-    pub bytes: usize,
-    /// Bytes by which the allocator has rounded the arguments up.
-    pub padding: usize,
-    /// A command could not be queued: EXEC will refuse.
-    pub aborted: bool,
-    /// The database that the last queued SELECT chooses. ACL checks of later commands use it.
-    pub db: Option<DbIndex>,
-}
-
-/// A queued command.
-#[derive(Debug)]
-pub struct Queued {
-    /// The command's index in the command table.
-    pub row: RowId,
-    /// The command's arguments, each after its length as a `usize`. An empty one stands for `large`.
-    packed: Vec<u8>,
-    /// The argument that was read into an allocation of its own, which a key can keep.
-    pub(crate) large: Option<LargeArgument>,
-}
-
-impl Multi {
-    /// Queues a copy of a command. `large` is one of its arguments, which is kept instead of copied.
-    pub(crate) fn push(&mut self, row: RowId, args: &[&[u8]], large: Option<LargeArgument>) {
-        let large_index = large.as_ref().map(|it| it.index);
-        let large_len = large.as_ref().map_or(0, |it| it.bytes.len());
-        debug_assert!(large_index.is_none_or(|index| args[index].len() == large_len));
-
-        let size: usize = args.iter().map(|arg| size_of::<usize>() + arg.len()).sum();
-        let mut packed = Vec::with_capacity(size - large_len);
-        for (index, arg) in args.iter().enumerate() {
-            let arg = if large_index == Some(index) { &[][..] } else { arg };
-            packed.extend_from_slice(&arg.len().to_ne_bytes());
-            packed.extend_from_slice(arg);
-        }
-
-        self.bytes += size;
-        self.padding += occupied(packed.len()) + occupied(large_len) - size;
-        self.queue.push(Queued { row, packed, large });
-    }
-}
-
-impl Queued {
-    /// The command's arguments, starting with its name.
-    pub(crate) fn args(&self) -> SmallVec<&[u8], 8> {
-        let mut args = SmallVec::<&[u8], 8>::new();
-        let mut rest = &self.packed[..];
-        while let Some((len, tail)) = rest.split_first_chunk() {
-            let (arg, tail) = tail.split_at(usize::from_ne_bytes(*len));
-            args.push(arg);
-            rest = tail;
-        }
-
-        if let Some(large) = &self.large {
-            args[large.index] = large.bytes.as_slice();
-        }
-        args
-    }
-}
 
 /// The reason why a client's next command cannot run yet.
 #[derive(Debug)]
@@ -175,7 +110,7 @@ pub struct WaitingCall {
     /// Run time without the wait, in nanoseconds.
     pub time_ns: u64,
     /// The memory of the arguments.
-    pub size: Uncounted,
+    pub size: Held<holder::Sessions>,
 }
 
 /// A watched key.
@@ -363,12 +298,14 @@ pub struct Session {
     pub written_to: u64,
     /// The primary has asked for an acknowledgement on this session.
     pub ack_wanted: bool,
+    /// Set while the next command waits for its memory.
+    pub claim: Option<Claim>,
     /// Number of watched keys that `watched_bytes` covers.
     watches_measured: usize,
     watched_bytes: usize,
     /// Excludes the session's lists and names from `maxmemory`. As the last field, it is dropped
     /// after them.
-    size: Uncounted,
+    size: Held<holder::Sessions>,
 }
 
 impl Session {
@@ -415,13 +352,14 @@ impl Session {
             relayed_by: None,
             written_to: 0,
             ack_wanted: false,
+            claim: None,
             watches_measured: 0,
             watched_bytes: 0,
-            size: Uncounted::default(),
+            size: Held::default(),
         })
     }
 
-    /// Heap bytes that the session holds. Declares them as [`Uncounted`], so a command that adds to
+    /// Heap bytes that the session holds. Declares them to the ledger, so a command that adds to
     /// them must call this before it ends.
     // HOT PATH: a few loads; only new items are visited.
     #[inline]
@@ -435,18 +373,18 @@ impl Session {
             self.watches_measured += 1;
             self.watched_bytes += occupied(watch.name.capacity());
         }
-        let multi = self.multi.as_ref();
         let lists = self.watched_bytes
             + self.watches.capacity() * size_of::<Watch>()
-            + multi.map_or(0, |multi| multi.bytes + multi.queue.capacity() * size_of::<Queued>())
             + self.subscriptions.as_ref().map_or(0, |held| held.bytes())
             + self.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes)
             + self.fieldsets.get_mut().bytes()
             + self.info.name_bytes.load(Ordering::Relaxed);
-        self.size.set(lists + multi.map_or(0, |multi| multi.padding));
-        // A waiter can outlive the wait, so it declares itself.
+        self.size.set(lists);
+        // A waiter can outlive the wait, so it declares itself. So does the queue.
         let waiter = self.blocked().and_then(|blocked| blocked.waiter.as_ref());
-        lists + waiter.map_or(0, |waiter| waiter.bytes())
+        lists
+            + waiter.map_or(0, |waiter| waiter.bytes())
+            + self.multi.as_ref().map_or(0, Multi::memory)
     }
 
     /// The client's id.

@@ -48,6 +48,8 @@ pub struct Worker {
     /// Memory was above `maxmemory`, even after eviction, when the current command, script or
     /// transaction was checked.
     pub(crate) is_out_of_memory: bool,
+    /// The commands of the current batch may be too large to run without asking for memory.
+    pub(crate) has_large_batch: bool,
     /// The current command has changed what other clients may do.
     pub(crate) needs_barrier: bool,
     /// A script was ended half done because the server stops. Nothing more is committed.
@@ -197,6 +199,7 @@ impl Worker {
             stale_at_ns: Ticks::ZERO,
             runner: engine.shards.runner(),
             is_out_of_memory: false,
+            has_large_batch: false,
             needs_barrier: false,
             is_abandoned: false,
             work: PendingEffects::new(seed),
@@ -504,7 +507,7 @@ impl Worker {
     /// Whether the data and the values on their way in exceed `maxmemory`, which must not be 0.
     #[inline]
     pub(crate) fn is_over_maxmemory(&mut self) -> bool {
-        let target = ochre_base::memory::eviction_target(self.runtime.maxmemory);
+        let target = ochre_base::ledger::data_max(self.runtime.maxmemory);
         self.memory.exceeds(target, self.now.steady_ms)
     }
 

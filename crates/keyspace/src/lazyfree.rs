@@ -5,7 +5,8 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use ochre_base::memory::{self, Uncounted, Working};
+use ochre_base::ledger::{Held, holder};
+use ochre_base::memory::{self, Working};
 use ochre_os::channel::{Receiver, Sender, channel};
 use ochre_os::process::Local;
 use ochre_types::value::Value;
@@ -20,7 +21,7 @@ const EFFORT_MIN: usize = 64;
 #[derive(Debug)]
 pub struct Garbage {
     object: Object,
-    size: Uncounted,
+    size: Held<holder::Garbage>,
 }
 
 #[derive(Debug)]
@@ -81,7 +82,7 @@ impl LazyFree {
         PENDING.get().fetch_add(object.count(), Ordering::Relaxed);
         PENDING_BYTES.get().fetch_add(bytes, Ordering::Relaxed);
         // If the thread has exited, drop the value here.
-        if let Err(back) = queue.send(Garbage { object, size: Uncounted::new(bytes) }) {
+        if let Err(back) = queue.send(Garbage { object, size: Held::new(bytes) }) {
             back.0.free();
         }
     }

@@ -5,8 +5,6 @@
 
 use std::borrow::Cow;
 
-use ochre_base::pool;
-
 use crate::log::recycle;
 
 /// Size from which a chunk takes no further command, in bytes.
@@ -38,7 +36,6 @@ impl RecordBytes {
     fn seal(&mut self) {
         let mut chunk = std::mem::take(&mut self.last);
         chunk.shrink_to_fit();
-        pool::note_allocation(chunk.len());
 
         self.full_len += chunk.len();
         self.full.push(chunk);
@@ -68,7 +65,6 @@ impl RecordBytes {
             self.seal();
         }
         for chunk in &mut self.full {
-            pool::note_allocation(chunk.len());
             each(Cow::Owned(std::mem::take(chunk)));
         }
         each(Cow::Borrowed(&self.last));

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ochre_base::clock::UnixTime;
-use ochre_base::memory::{Uncounted, Working, occupied};
+use ochre_base::ledger::{Held, holder};
+use ochre_base::memory::{Working, occupied};
 use ochre_base::recipient::Recipient;
 use ochre_base::slot::slot_of;
 use ochre_types::capture::{Remains, Step};
@@ -58,7 +59,7 @@ pub struct Waiter {
     pub command: BlockedCommand,
     /// The reply for a timeout, if a writer has changed it.
     partial_reply: Mutex<Option<Vec<u8>>>,
-    size: Uncounted,
+    size: Held<holder::Sessions>,
 }
 
 /// A blocked client, with one of the keys that it waits for.
@@ -109,7 +110,7 @@ impl Waiter {
     pub fn new(recipient: Recipient, command: BlockedCommand) -> Self {
         let words = command.keys.iter().chain(&command.args).chain(&command.also);
         let sizes = words.map(|word| occupied(word.capacity()) + size_of::<Vec<u8>>());
-        let size = Uncounted::new(sizes.sum());
+        let size = Held::new(sizes.sum());
         let partial_reply = Mutex::default();
         Self { recipient, claimed: AtomicBool::new(false), command, partial_reply, size }
     }
@@ -160,7 +161,7 @@ pub struct Shard {
     /// Databases from 1 up to the highest one used. An unused one costs only a pointer per shard.
     others: Vec<Option<Box<Db>>>,
     /// Flushed databases that the running snapshot has yet to copy.
-    orphans: Vec<(Uncounted, Db)>,
+    orphans: Vec<(Held<holder::Snapshot>, Db)>,
     /// Values from flushed databases that the running snapshot has partly copied.
     open_orphans: Vec<(Arc<Ticket>, Value)>,
     waiters: KeyMap<VecDeque<Arc<Waiter>>>,
@@ -170,9 +171,9 @@ pub struct Shard {
     /// Number of registrations in `readers`.
     registrations: usize,
     /// Memory of the key names in `waiters`, `watches` and `readers`.
-    name_size: Uncounted,
+    name_size: Held<holder::Tracking>,
     /// Memory of `waiters`, `watches` and `readers`, without their key names.
-    table_size: Uncounted,
+    table_size: Held<holder::Tracking>,
     /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
     /// Changed keys; recorded only in a private shard.
@@ -255,7 +256,7 @@ impl Shard {
         self.ghosts = Ghosts::default();
         self.open_orphans.append(&mut taken.take_open_values());
         if taken.is_walked() {
-            self.orphans.push((Uncounted::new(taken.total_bytes()), taken));
+            self.orphans.push((Held::new(taken.total_bytes()), taken));
             return (Db::default(), keys);
         }
         (taken, keys)
@@ -294,7 +295,7 @@ impl Shard {
     }
 
     /// Takes out a database that was flushed before the snapshot had captured all of it.
-    pub fn take_orphan(&mut self) -> Option<(Uncounted, Db)> {
+    pub fn take_orphan(&mut self) -> Option<(Held<holder::Snapshot>, Db)> {
         self.orphans.pop()
     }
 

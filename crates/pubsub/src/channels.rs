@@ -19,8 +19,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::glob::{self, Case};
 use ochre_base::key_hasher::KeyHasher;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::lock_waits::{DELIVERY_LOCK, Spinning};
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::memory::occupied;
 use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
 use ochre_base::sharded_lock::ShardedLock;
@@ -44,7 +45,8 @@ pub enum Kind {
 pub type Subscribers = BTreeMap<u64, (Recipient, u64)>;
 
 /// The subscribers of each name, with the memory that the entry excludes from `maxmemory`.
-type Table = HashMap<Box<[u8]>, (Subscribers, Uncounted), BuildHasherDefault<KeyHasher>>;
+type Table =
+    HashMap<Box<[u8]>, (Subscribers, Held<holder::Sessions>), BuildHasherDefault<KeyHasher>>;
 
 /// Bytes of a name's place in the table, and of the first node of its subscribers.
 const ENTRY_BYTES: usize = 416;
@@ -149,7 +151,7 @@ impl Channels {
                     subscribers.entry(subscriber.id()).or_insert((subscriber, number));
                 }
                 None => {
-                    let size = Uncounted::new(occupied(name.len()) + ENTRY_BYTES);
+                    let size = Held::new(occupied(name.len()) + ENTRY_BYTES);
                     let first = (subscriber.id(), (subscriber, number));
                     table.insert(name.into(), (Subscribers::from([first]), size));
                     self.counts[kind as usize].store(table.len(), Ordering::Release);

@@ -15,10 +15,9 @@
 //! A length has four bytes, in little-endian order. The replica cannot refuse a frame without stopping
 //! the snapshot too, so the budget is fixed beforehand. Writes beyond it wait in the primary's log.
 
+use ochre_base::ledger::{Held, holder};
 use std::collections::VecDeque;
 use std::fmt;
-
-use ochre_base::memory::Uncounted;
 
 use crate::link::Failure;
 
@@ -126,14 +125,14 @@ pub struct StreamBuffer {
     /// Bytes of the stream in `chunks`.
     len: u64,
     /// The chunks' capacity, which eviction cannot free.
-    size: Uncounted,
+    size: Held<holder::Stream>,
 }
 
 impl StreamBuffer {
     /// Creates the buffer for the input that follows +FULLRESYNC.
     pub fn new(budget: Budget) -> Self {
         let position = Position::Header(Vec::new());
-        Self { budget, position, chunks: VecDeque::new(), len: 0, size: Uncounted::default() }
+        Self { budget, position, chunks: VecDeque::new(), len: 0, size: Held::default() }
     }
 
     /// Creates a buffer for the stream alone, which has no frames. A replica that lags reads ahead into it.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use ochre_base::memory::occupied;
 use ochre_base::num::{F64_TEXT_MAX, I64_TEXT_MAX, format_f64, format_i64, push_header};
-use ochre_base::{pool, token};
+use ochre_base::token;
 
 use crate::output::{CHUNK, Chain, Chunk};
 
@@ -143,7 +143,6 @@ impl<'a> Reply<'a> {
             self.out.reserve_exact(needed.next_power_of_two() - self.out.len());
         } else {
             chain.seal(self.out);
-            pool::note_allocation(CHUNK);
             self.out.reserve_exact(CHUNK);
         }
     }

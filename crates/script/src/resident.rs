@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::token::{self, Budget, Phase};
 use ochre_os::channel::{Receiver, RecvTimeoutError, Sender, channel};
 use ochre_os::sync::Mutex;
@@ -123,7 +123,7 @@ impl Resident {
 
     /// Runs a function, and writes its reply on success.
     pub fn run(&mut self, host: &mut impl Host, job: Job, reply: &mut Reply<'_>) -> Done {
-        // A second run would find the variables changed, so the pool must not preempt this one.
+        // A second run would find the variables changed, so nothing may preempt this one.
         token::advance(Phase::Running);
         *self.desk.stop.lock() = None;
 
@@ -282,7 +282,7 @@ impl Home {
 fn serve(state: &Arc<State>, orders: &Receiver<Order>, proxy: Proxy) {
     let mut proxy = Rc::new(proxy);
     let mut home = None;
-    let mut size = Uncounted::default();
+    let mut size = Held::<holder::Scripts>::default();
 
     while let Ok(order) = orders.recv() {
         let limit = Some(order.job.limits.memory).filter(|limit| *limit > 0);

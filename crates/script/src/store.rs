@@ -7,8 +7,7 @@
 //!
 //! Cost: lookups are O(1); eviction scans all cached scripts.
 
-use ochre_base::memory::Uncounted;
-
+use ochre_base::ledger::{Held, holder};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -63,7 +62,7 @@ pub struct Script {
     /// The script's source, including any shebang line.
     pub source: Vec<u8>,
     /// The source's memory, which eviction cannot free.
-    pub size: Uncounted,
+    pub size: Held<holder::Scripts>,
     /// The shebang flags; `None` without a shebang.
     pub flags: Option<Flags>,
     /// Whether the script runs beside other commands.
@@ -285,7 +284,7 @@ mod tests {
         let source = format!("return {n}").into_bytes();
         Script {
             sha: crate::sha1_hex(&source),
-            size: Uncounted::default(),
+            size: Held::default(),
             source,
             flags: None,
             mode: Mode::new(Proof::NONE.into()),

@@ -20,8 +20,6 @@ use crate::engine::Engine;
 use crate::session::{FeedSource, ReplicaState};
 use crate::state::replicas::NO_LIMIT;
 
-/// The group's pin in the log. Clients count up from 0, and slot migrations down from the end.
-const PIN: u64 = u64::MAX / 2;
 /// The log that is kept for members if replicas have no limit, in bytes.
 const RETAINED_MAX: u64 = 256 << 20;
 /// The least log by which writers may be ahead of the loop that sends it, in bytes.
@@ -123,13 +121,13 @@ pub fn update_write_limit(
     }
 }
 
-/// Keeps the log that a live member lacks, and releases the rest.
+/// Keeps the log that a live member lacks, and releases the rest. Without memory for it, that member gets a snapshot.
 pub fn retain_for_members(engine: &Engine) {
     plant!(NoRetention, return);
     let Some(needed) = group::with(engine, |machine| machine.retain_from()) else {
-        return engine.log.unpin(PIN);
+        return engine.log.keep_from(None);
     };
 
     let limit = limit(&engine.settings()).unwrap_or(RETAINED_MAX);
-    engine.log.pin(PIN, needed.max(group_end(engine).saturating_sub(limit)));
+    engine.log.keep_from(Some(needed.max(group_end(engine).saturating_sub(limit))));
 }

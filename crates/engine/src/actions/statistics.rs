@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::ledger::Held;
+use ochre_base::memory::occupied;
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 
@@ -50,7 +51,7 @@ impl Context<'_> {
         }
         if self.worker.runtime.notable_bytes < u64::MAX || self.worker.runtime.slow_ns.is_some() {
             let sizes = args.iter().map(|arg| occupied(arg.len()) + size_of::<Vec<u8>>());
-            let size = Uncounted::new(sizes.sum());
+            let size = Held::new(sizes.sum());
             let args = args.iter().map(|arg| arg.to_vec()).collect();
             self.session.waiting_call = Some(WaitingCall { args, time_ns, size });
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_command::args::is;
 use ochre_command::{Data, Result};
 use ochre_keyspace::db::Key;
@@ -19,7 +19,7 @@ pub(crate) fn drop_watches(engine: &Engine, session: &mut Session) {
     for Watch { db, name, .. } in std::mem::take(&mut session.watches) {
         let flag = Arc::clone(&session.watch_flag);
         // The name outlives the session if the shard is busy.
-        let size = Uncounted::new(name.len());
+        let size = Held::<holder::Tracking>::new(name.len());
         let held = (name, size);
         engine.clean_up_shard(Key::new(&held.0).hash, move |shard| {
             let (name, _size) = &held;

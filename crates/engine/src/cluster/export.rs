@@ -36,7 +36,7 @@ use crate::cluster::moves::FLUSHED;
 use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
-use crate::request::detach;
+use crate::request::execution::Execution;
 use crate::state::slot_migration::Move;
 use crate::worker::{Caller, Worker};
 
@@ -344,18 +344,21 @@ impl Exporter {
         let Self { engine, worker, out, .. } = self;
         let key = Key::new(&name);
         self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
-        let mut locked = admit::blocking(engine, worker, Scope::Read(&[key]), |_| true)?;
+        let mut execution = Execution::without_client(admit::blocking(
+            engine,
+            worker,
+            Scope::Read(&[key]),
+            |_| true,
+        )?);
         // The key is locked, so its value has exactly the commands before this offset.
         let offset = engine.log.end();
         // While the key is detached, only its own clients wait.
-        let detached = detach::begin(engine, worker, &mut locked, &[key], false, None);
-        worker.with_data(engine, &mut locked, Caller::server(db), |data| {
+        execution.detach(engine, worker, &[key], false, None);
+        worker.with_data(engine, &mut execution.locked, Caller::server(db), |data| {
             out.push_key(db, data.db_of(key), key, data.env);
         });
-        if let Some(detached) = detached {
-            detach::end(engine, worker, &mut locked, detached);
-        }
-        drop(locked);
+        execution.attach(engine, worker);
+        drop(execution);
         self.followed.entry(name).or_default().insert(db, offset);
         Some(())
     }

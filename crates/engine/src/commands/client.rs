@@ -8,7 +8,7 @@ use ochre_base::compat::Compat;
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, wrong_arity};
-use ochre_command::spec::{Categories, Flags, Group, Special};
+use ochre_command::spec::{Categories, Copies, Flags, Group, Special};
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::client_filter::{Filter, describe};
@@ -190,6 +190,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Records the name or version of the client library.",
         "LIB-NAME libname | LIB-VER libver",
     )
+    .copies(Copies::Twice)
     .tips(ALL_NODES),
     sub(
         "setname",
@@ -200,6 +201,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Assigns a name to this connection.",
         "connection-name",
     )
+    .copies(Copies::Twice)
     .tips(ALL_NODES),
     sub(
         "tracking",
@@ -209,7 +211,8 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "6.0.0",
         "Enables or disables invalidation messages for client-side caching.",
         TRACKING_SYNTAX,
-    ),
+    )
+    .copies(Copies::Twice),
     sub(
         "trackinginfo",
         2,

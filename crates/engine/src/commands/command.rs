@@ -2,7 +2,7 @@
 
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, matches};
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::Held;
 use ochre_base::token;
 use ochre_command::args::is;
 use ochre_command::keys::each_key;
@@ -128,7 +128,7 @@ fn all(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         }
 
         bytes.shrink_to_fit();
-        CommandList { form: (compat, protocol), _size: Uncounted::new(bytes.len()), bytes }
+        CommandList { form: (compat, protocol), _size: Held::new(bytes.len()), bytes }
     });
 
     cx.reply().raw(&list.bytes);

@@ -4,7 +4,7 @@ use ochre_base::plant;
 use ochre_command::args::is;
 use ochre_command::facts::{Follows, REDACTED, redact_options};
 use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
-use ochre_command::spec::{Databases, Flags, Group, Special};
+use ochre_command::spec::{Copies, Databases, Flags, Group, Special};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_pubsub::Kind;
@@ -56,6 +56,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .with(Flags::ALLOW_PAUSED)
         .redact(|args| args[1..].fill(REDACTED)),
     row("hello", -1, BEFORE_AUTH.union(Flags::SKIP_SLOWLOG), hello)
+        .copies(Copies::Twice)
         .docs(
             "6.0.0",
             "Selects the protocol version, and optionally logs in and names the connection.",

@@ -1,6 +1,6 @@
 //! SUBSCRIBE and similar, PUBLISH, SPUBLISH, PUBSUB.
 
-use ochre_command::spec::{Channels, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Channels, Copies, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_pubsub::Kind;
 
@@ -89,6 +89,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .with(Flags::ALLOW_SUBSCRIBED)
         .keys(SHARD_CHANNELS),
     row("publish", 3, PUBLISH, publish)
+        .copies(Copies::Once)
         .docs(
             "2.0.0",
             "Sends a message to the subscribers of a channel.",
@@ -98,6 +99,7 @@ pub const COMMANDS: &[SessionRow] = &[
         .with(Flags::IN_STREAM)
         .channels(Channels::First),
     row("spublish", 3, PUBLISH, spublish)
+        .copies(Copies::Once)
         .docs(
             "7.0.0",
             "Sends a message to the subscribers of a shard channel.",

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use ochre_command::spec::{
-    Categories, Channels, CommandSpec, Databases, FindKeys, Flags, Group, KeySpec, Redact,
+    Categories, Channels, CommandSpec, Copies, Databases, FindKeys, Flags, Group, KeySpec, Redact,
     ScriptArgument, Special,
 };
 
@@ -105,6 +105,7 @@ impl SessionRow {
         tips(tips: &'static [&'static str]);
         deprecated(since: &'static str, instead: &'static str);
         with(flags: Flags);
+        copies(copies: Copies);
         special(special: Special);
         find_keys(find: FindKeys);
         channels(channels: Channels);

@@ -6,34 +6,26 @@
 //! transaction with a script, or with a command that goes beyond its keys, runs in exclusive mode.
 //!
 //! The conditions of Valkey 9.2 are tested under the same locks, right after the watches.
-//!
-//! **Memory.** After a command is refused for memory before the first write, nothing more runs. After
-//! the first write all writes run, and if a reply cannot fit, the connection is closed.
 
 use std::sync::atomic::Ordering;
 
-use ochre_base::token::{self, Phase};
-use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec, Special};
+use ochre_command::spec::{Copies, Flags, Group, KeyFlags, KeySpec, Special};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
-use ochre_resp::request::LargeArgument;
-use smallvec::SmallVec;
 
 use crate::actions::transaction::{Condition, drop_watches, end, forget_watches, publish_multi};
-use crate::actions::{monitor, output_limit};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::request::admit::{self, HandlerError, HandlerResult, Scope};
 use crate::request::commit::commit;
 use crate::request::detach;
-use crate::request::gate::{self, Gate, Request};
-use crate::request::handler::{self, Call};
-use crate::request::run;
-use crate::session::ReplyMode;
-use crate::session::{Multi, Watch};
-use crate::state::registry::{Row, Run};
+use crate::request::execution::Execution;
+use crate::request::queue::{self, Command, Summary};
+use crate::session::Watch;
+use crate::state::multi::Multi;
+use crate::state::registry::Row;
 use crate::worker::Caller;
 
 const FLAGS: Flags =
@@ -65,6 +57,7 @@ pub const COMMANDS: &[SessionRow] = &[
             "",
         ),
     SessionRow::retryable("watch", -2, FAST.union(Flags::NO_MULTI), Group::Transactions, watch)
+        .copies(Copies::Twice)
         .with(Flags::NOT_QUEUED)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO)])
         .docs(
@@ -154,7 +147,7 @@ fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn exec(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
-    let Some(multi) = cx.session.multi.take() else {
+    let Some(mut multi) = cx.session.multi.take() else {
         read_conditions(cx, args)?;
         return Err(ReplyError::fixed("ERR EXEC without MULTI").into());
     };
@@ -169,7 +162,7 @@ fn exec(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     let conditions = conditions(cx, args).inspect_err(|_| drop_watches(cx.engine, cx.session))?;
 
     let watches = std::mem::take(&mut cx.session.watches);
-    let result = run_queue(cx, &multi, &watches, &conditions);
+    let result = run_queue(cx, &mut multi, &watches, &conditions);
     if matches!(result, Err(HandlerError::Retry(_))) {
         // EXEC runs again, so the transaction must be as it was.
         cx.session.multi = Some(multi);
@@ -229,39 +222,29 @@ fn all_hold(
     verdict.map_err(aborted)
 }
 
-/// A queued command, ready to run.
-struct Command<'q> {
-    row: &'static Row,
-    args: SmallVec<&'q [u8], 8>,
-    keys: SmallVec<Key<'q>, 8>,
-    large: Option<&'q LargeArgument>,
-}
-
 /// Locks, runs and commits a transaction.
 fn run_queue(
     cx: &mut Context<'_>,
-    multi: &Multi,
+    multi: &mut Multi,
     watches: &[Watch],
     conditions: &[Condition<'_>],
 ) -> HandlerResult {
     let engine = cx.engine;
-    let commands = Vec::from_iter(multi.queue.iter().map(|queued| {
-        let row = engine.registry.row(queued.row);
-        let args = queued.args();
-        Command { row, keys: handler::keys_of(row, &args), args, large: queued.large.as_ref() }
-    }));
     let mut keys: Vec<Key<'_>> = watches.iter().map(|watch| Key::new(&watch.name)).collect();
     keys.extend(conditions.iter().map(|condition| Key::new(condition.key)));
-    keys.extend(commands.iter().flat_map(|command| &command.keys));
-    let flags = Flags::from_iter(commands.iter().map(|command| command.row.spec.flags));
+    let summary = Summary::of(cx, multi, &mut keys);
+    let Summary { flags, is_only_data, .. } = summary;
+
     let writes = flags.contains(Flags::WRITE);
-    let is_exclusive = flags.contains(Flags::RUNS_SCRIPT)
-        || flags.contains(Flags::UNKNOWN_COMPANIONS)
-        || commands.iter().any(|command| handler::goes_beyond(command.row, &command.keys));
-    let scope = if is_exclusive { Scope::Exclusive } else { Scope::of(&keys, writes) };
+    let scope = if summary.is_exclusive { Scope::Exclusive } else { Scope::of(&keys, writes) };
     let mut locked = admit::sequence(cx, scope)?;
-    let is_long = !locked.is_exclusive()
-        && commands.iter().any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
+    let is_long = summary.may_be_long
+        && !locked.is_exclusive()
+        && multi
+            .queue
+            .iter()
+            .map(|queued| Command::of(engine, queued))
+            .any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
     if is_long {
         detach::check_turn(cx, flags, &keys, true)?;
     }
@@ -281,123 +264,24 @@ fn run_queue(
     }
 
     // Neither a session command nor the test of the watches can be repeated.
-    let is_only_data = commands.iter().all(|command| matches!(command.row.run, Run::Data));
-    if is_only_data && watches.is_empty() {
-        token::allow_restart();
-    }
-
-    let mut detached = None;
+    let mut execution = Execution::begin(cx, locked, is_only_data && watches.is_empty());
     // A session command may release the locks, which it cannot do with detached keys.
     if is_long && is_only_data {
         keys.sort_unstable_by_key(|key| key.name);
         keys.dedup_by_key(|key| key.name);
         detach::request_hand_off(engine, cx.worker);
-        detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
+        execution.detach(engine, cx.worker, &keys, writes, None);
     }
 
-    let start = cx.out.end();
-    locked = run_all(cx, locked, &commands);
+    drop(keys);
+    let result = queue::run(cx, &mut execution, multi, &summary);
     if cx.worker.is_abandoned {
-        cx.out.retract(start);
+        cx.out.retract(execution.reply_start);
         return Ok(());
     }
-
-    if let Some(detached) = detached {
-        detach::end(engine, cx.worker, &mut locked, detached);
-    }
-    commit(engine, cx.worker, &mut locked, cx.session.db);
-    drop(locked);
-
-    if token::must_restart() {
-        Err(admit::restart(cx, start, Scope::of(&keys, writes)).into())
-    } else {
-        Ok(())
-    }
-}
-
-/// The effect of a lack of memory on the rest of a transaction.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Shortage {
-    None,
-    /// A write was refused, or any command before the first write. The others get an error, because
-    /// they may rely on it.
-    Refused,
-    /// A reply did not fit after the first write. The others run without a reply.
-    ReplyLost,
-}
-
-/// Runs the queued commands, and writes the array of their replies.
-fn run_all(
-    cx: &mut Context<'_>,
-    mut locked: Locked<'static>,
-    commands: &[Command<'_>],
-) -> Locked<'static> {
-    const NOT_RUN: ReplyError = ReplyError::fixed(
-        "ERR not enough memory for an earlier command of the transaction, so this one has not run",
-    );
-    let start = cx.out.end();
-    cx.reply().array(commands.len());
-
-    // As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
-    let sets_reply_mode = commands.iter().any(|it| it.row.spec.special == Special::ClientReply);
-    let retract_if_silent = |cx: &mut Context<'_>, from| {
-        if sets_reply_mode && matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip) {
-            cx.out.retract(from);
-        }
-    };
-    retract_if_silent(cx, start);
-    cx.session.keeps_reply = sets_reply_mode;
-
-    let mut shortage = Shortage::None;
-    for command in commands {
-        let before = cx.out.end();
-        cx.worker.work.effects.begin_command();
-        match shortage {
-            Shortage::None => {
-                token::forget_denial();
-                let dirty = cx.worker.work.counts.dirty;
-                locked = run_one(cx, locked, command);
-                shortage = shortage_after(cx, command.row, before, dirty);
-            }
-            Shortage::Refused => run::fail(cx, command.row, &NOT_RUN),
-            Shortage::ReplyLost if command.row.spec.flags.contains(Flags::READONLY) => {}
-            Shortage::ReplyLost => locked = run_one(cx, locked, command),
-        }
-
-        if cx.worker.is_abandoned {
-            return locked;
-        } else if shortage == Shortage::ReplyLost {
-            // The remaining writes may need the memory of the replies.
-            cx.out.retract(start);
-        } else if !run::answers_with_push(command.row) {
-            retract_if_silent(cx, before);
-        }
-    }
-
-    if shortage == Shortage::ReplyLost {
-        output_limit::abandon_reply(cx, start);
-    }
-    locked
-}
-
-/// Judges a command that has just written its reply at `start`. `dirty` counts the changes before it.
-fn shortage_after(cx: &Context<'_>, row: &Row, start: usize, dirty: u64) -> Shortage {
-    let has_written = token::phase() >= Phase::Written;
-    let may_hide_refusal = row.spec.flags.contains(Flags::RUNS_SCRIPT) && !has_written;
-    let is_refused = token::was_denied() && (may_hide_refusal || cx.out.is_error_at(start));
-    if !is_refused {
-        handler::advance_phase(row, cx.worker.work.counts.dirty != dirty);
-    }
-
-    if cx.out.has_gap() {
-        Shortage::ReplyLost
-    } else if !is_refused {
-        Shortage::None
-    } else if !has_written || row.spec.flags.contains(Flags::WRITE) {
-        Shortage::Refused
-    } else {
-        Shortage::ReplyLost
-    }
+    execution.commit(cx);
+    execution.end(cx, Scope::Read(&[]))?;
+    Ok(result.map_err(|error| aborted(error.0.trim_start_matches("ERR ")))?)
 }
 
 /// Whether a watched key changed or expired since WATCH. All their shards are locked.
@@ -409,54 +293,4 @@ fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>, watches: &[Watch]) -> bo
             let db = locked.db(watch.db, key);
             db.find(key).is_some_and(|slot| !db.entry(slot).is_live(now))
         })
-}
-
-/// Runs one queued command. A session command borrows the locks through `cx.outer_locks`.
-fn run_one(
-    cx: &mut Context<'_>,
-    mut locked: Locked<'static>,
-    Command { row, args, keys, large }: &Command<'_>,
-) -> Locked<'static> {
-    let start_ns = cx.engine.host.ticks_ns();
-    let before = cx.out.pending();
-    let is_late = monitor::is_shown_late(row);
-    if !is_late && monitor::is_on(cx.engine) {
-        monitor::feed(cx, row, args);
-    }
-
-    let request = Request { row, args, script: None };
-    let verdict = Gate::arm(cx, gate::EXEC).check_nested(cx, &request);
-    if let Err(error) = verdict.and_then(|()| handler::reach(&mut locked, row, keys)) {
-        run::fail(cx, row, &error);
-        return locked;
-    }
-
-    match row.run {
-        Run::Data => {
-            cx.worker.work.large_argument = large.cloned();
-            drop(run::run_for_client(cx, &mut locked, Call { row, args, keys, may_block: false }));
-            cx.worker.work.large_argument = None;
-        }
-        Run::Server => {
-            cx.outer_locks = Some(locked);
-            let result = handler::run_nested(cx, row, args);
-            // Only this function takes the locks back.
-            locked = cx.outer_locks.take().unwrap_or_else(|| cx.engine.shards.lock_none());
-            if let Err(error) = result {
-                run::fail(cx, row, &error);
-            }
-        }
-    }
-
-    if is_late && monitor::is_on(cx.engine) {
-        monitor::feed(cx, row, args);
-    }
-
-    let time = cx.engine.host.ticks_ns() - start_ns;
-    let replied = cx.out.pending().saturating_sub(before);
-    if cx.counts_slots() {
-        cx.note_slots(row, args);
-    }
-    cx.count_call(row, args, time, replied);
-    locked
 }

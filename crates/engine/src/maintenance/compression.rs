@@ -32,10 +32,6 @@ const STRETCH_NS: u64 = 500_000;
 /// The longest time for which writers wait for a first round. Its pass over a large keyspace takes
 /// minutes, and may free nothing.
 const WRITERS_WAIT_NS: u64 = 5_000_000_000;
-/// The most that the data is expected to grow during a training, in bytes.
-const GROWTH_MAX: usize = 256 << 20;
-/// The memory that a training leaves for the buffers of clients, in bytes.
-const BUFFER_BYTES: usize = 10 << 20;
 /// The age at which an estimate is made again.
 const ESTIMATE_AGE_MS: i64 = 3_600_000;
 
@@ -48,13 +44,6 @@ struct Background {
 impl Store for Background {
     fn count(&self) -> ShardId {
         self.engine.shards.ids().end
-    }
-
-    fn has_room(&self, bytes: usize) -> bool {
-        // Clients go on writing meanwhile, and nothing stops them below `maxmemory`.
-        let maxmemory = self.engine.runtime().maxmemory;
-        let unused = maxmemory.saturating_sub(ochre_base::memory::counted());
-        self.engine.host.has_room(bytes + unused.min(GROWTH_MAX) + BUFFER_BYTES)
     }
 
     fn window(&self) -> Window {
@@ -82,10 +71,6 @@ pub(super) struct Foreground(pub(super) &'static Engine);
 impl Store for Foreground {
     fn count(&self) -> ShardId {
         self.0.shards.ids().end
-    }
-
-    fn has_room(&self, bytes: usize) -> bool {
-        self.0.host.has_room(bytes)
     }
 
     fn window(&self) -> Window {

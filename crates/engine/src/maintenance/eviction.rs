@@ -3,6 +3,7 @@
 //! Only data counts: see [`ochre_base::memory`]. A value on its way to the lazy-free thread, and the
 //! part of an index that an evicted key leaves behind, no longer count.
 
+use ochre_base::ledger::{self, Response};
 use ochre_base::memory::{self, Working};
 use ochre_command::Key;
 use ochre_command::data::Class;
@@ -46,11 +47,8 @@ pub fn make_room(
     worker: &mut Worker,
     new_bytes: usize,
 ) -> Result<Room, Refusal> {
-    if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
-        // A replica leaves eviction to its primary.
-        return Ok(Room::Enough);
-    }
-    if !worker.is_over_maxmemory() {
+    // A replica leaves eviction to its primary, and compresses between the batches of the stream.
+    if leaves_eviction(worker) || !worker.is_over_maxmemory() {
         return Ok(Room::Enough);
     }
     // CLIENT PAUSE promises that the data stays as it is.
@@ -67,8 +65,7 @@ pub fn make_room(
         return Ok(Room::Compressing);
     }
 
-    let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
-    if !evicts || worker.runtime.settings.import_mode {
+    if !worker.runtime.evicts() || worker.runtime.settings.import_mode {
         return Ok(verdict_without_victim(engine, worker));
     }
 
@@ -139,6 +136,46 @@ pub fn make_room_between_commands(
     };
     worker.runner.leave();
     room
+}
+
+fn leaves_eviction(worker: &Worker) -> bool {
+    worker.follows && worker.runtime.settings.replica.ignore_maxmemory
+}
+
+/// The most bytes that eviction could give back to the process.
+pub(crate) fn evictable_bytes(engine: &Engine, worker: &Worker) -> usize {
+    let runtime = &worker.runtime;
+    let may_evict = runtime.evicts() && !runtime.settings.import_mode && !engine.loading.is_on();
+    if !may_evict || leaves_eviction(worker) || worker.is_replaying() {
+        return 0;
+    }
+
+    // The sizes of the keys with a TTL are unknown.
+    let counts = engine.shards.counts();
+    let has_ttls = counts.dbs.iter().any(|db| db.expires > 0);
+    if runtime.policy.is_volatile() && !has_ttls {
+        return 0;
+    }
+    memory::counted().saturating_sub(empty_bytes(engine)) + counts.arena_free
+}
+
+/// Compresses what a replica has stored, for as long as that frees memory that it lacks. It cannot refuse
+/// a write, and its own copies of the values may be larger than those by which its primary evicts.
+pub(crate) fn compress_applied(engine: &'static Engine, worker: &mut Worker) {
+    let compression = &engine.shards.compression;
+    let is_short = |worker: &mut Worker| {
+        ledger::calls_for(Response::Compress)
+            || (worker.runtime.maxmemory > 0 && worker.is_over_maxmemory())
+    };
+    if !compression.is_on() || !is_short(worker) {
+        return;
+    }
+
+    // Without a dictionary nothing shrinks yet. If memory ends before there is one, the stream waits.
+    compression::start_round(engine);
+    let is_critical = ledger::calls_for(Response::HoldWrites);
+    let urgency = if is_critical { Urgency::BeforeRefusal } else { Urgency::BeforeEviction };
+    compression.cool(&Foreground(engine), urgency, || !is_short(worker));
 }
 
 fn order_of(worker: &Worker) -> Order {

@@ -125,6 +125,7 @@ fn replication(server: &Observed, out: &mut Report) {
     fields!(out,
         FULL_SYNCS_LAST_HOUR: diagnostics.full_syncs_since(now_ms - 3_600_000),
         HAS_SYNCED_A_REPLICA: i64::from(diagnostics.full_syncs_since(SteadyTime::MIN) > 0),
+        MASTER_STREAM_LACKS_MEMORY: server.engine.primary_link.view().lacks_memory,
         MASTER_FAILED_SYNCS: server.engine.primary_link.view().failed_syncs,
     );
     if server.engine.primary_port.is_used() {

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::SteadyTime;
+use ochre_base::ledger::{self, holder};
 use ochre_config::{Compat, VALKEY};
 use ochre_keyspace::lazyfree;
 use ochre_observe::report::{Report, Table, Value};
@@ -217,7 +218,12 @@ pub(super) fn memory(server: &Observed, out: &mut Report) {
         ACTIVE_DEFRAG_RUNNING: server.stats.defrag.running_percent,
         LAZYFREE_PENDING_OBJECTS: lazyfree::pending(),
         LAZYFREED_OBJECTS: lazyfree::freed(),
+        MEM_AVAILABLE: ledger::available::<holder::Commands>(),
+        MEM_PRESSURE: ledger::pressure().name(),
     );
+    for (row, bytes) in ledger::holders() {
+        out.add_row(Table::HOLDER, row.name, parts!(BYTES: bytes, COUNTS: row.counts.name()));
+    }
 }
 
 fn policy_name(engine: &Engine) -> String {

@@ -371,14 +371,6 @@ pub(crate) fn with_names<'a>(keys: &[Key<'a>], names: &'a [Vec<u8>]) -> Vec<Key<
     keys.iter().copied().chain(names.iter().map(|name| Key::new(name))).collect()
 }
 
-/// Discards the reply at `start` of a command that the memory pool has preempted. The command has
-/// released its locks, and runs again after the shortage.
-#[cold]
-pub(crate) fn restart(cx: &mut Context<'_>, start: usize, scope: Scope<'_>) -> Retry {
-    cx.out.retract(start);
-    Retry::new(Obstacle::Memory.into(), scope)
-}
-
 /// Queues a command that could not get its locks. A client waits for [`Message::Resume`]; any other
 /// thread blocks. Returns whether the command can be retried now.
 #[cold]

@@ -20,8 +20,10 @@
 //! [`Divergence`](crate::state::primary_link::Divergence).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_base::ledger::{Claim, Room};
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::log::Effects;
@@ -32,10 +34,11 @@ use crate::actions::history::{self, Position};
 use crate::actions::tracking;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::maintenance::eviction;
 use crate::request::batch::Processed;
-use crate::request::delivery;
 use crate::request::parallel::ParallelApply;
 use crate::request::replayed::allow_all;
+use crate::request::{delivery, room};
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
 use crate::state::primary_link::BatchLock;
@@ -72,19 +75,31 @@ impl Applier {
         Self { engine, worker, session, parser: Parser::new(), out: Output::default(), parallel }
     }
 
-    /// Runs the complete commands at the start of `bytes`. Also returns whether a pause has
-    /// stopped a command, which must be passed again with the rest.
+    /// Runs the complete commands at the start of `bytes`. Also returns whether a pause or a lack of
+    /// memory has stopped a command, which must be passed again with the rest.
     pub fn run(&mut self, _batch: &BatchLock<'_>, bytes: &mut [u8], now: Now) -> (Processed, bool) {
         self.worker.begin_iteration(self.engine, now);
         let Self { engine, worker, session, parser, out, parallel } = self;
         let cx = &mut Context { engine, worker, session, out, outer_locks: None };
         let done = parallel.process(cx, parser, bytes);
 
+        eviction::compress_applied(engine, worker);
+
         // The primary gets no replies.
         self.out.retract(0);
         let is_paused = self.session.is_waiting();
         delivery::resume(self.engine, &mut self.session);
         (done, is_paused)
+    }
+
+    /// Takes the room for a command of which `bytes` more are about to arrive, and for its copy in the log.
+    pub fn take_room(&mut self, bytes: usize) -> Option<Room> {
+        room::for_stream(self.engine, &mut self.worker, &mut self.session.claim, 2 * bytes)
+    }
+
+    /// The time for which the next command has waited for memory.
+    pub fn memory_wait(&self) -> Option<Duration> {
+        self.session.claim.as_ref().map(Claim::age)
     }
 
     /// Whether the primary has asked for an acknowledgement since the previous call.

@@ -18,8 +18,8 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::detach::SLOW_NS;
 use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
-use crate::request::replayed;
 use crate::request::run::{Step, execute};
+use crate::request::{replayed, room};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
 use crate::state::snapshots::Work;
@@ -119,6 +119,7 @@ pub fn process(
         let (parsed, rest) = parse(cx, parser, input, &mut commands, &mut lines);
 
         let large = cx.worker.work.large_argument.clone().filter(|_| !commands.is_empty());
+        cx.worker.has_large_batch = parsed > room::LARGE_BATCH || large.is_some();
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
         operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
         cx.worker.arg_ranges.clear();

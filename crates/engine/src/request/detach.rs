@@ -7,20 +7,18 @@
 //! The destinations of blocked BLMOVE commands are detached too. No client can block on a detached
 //! key, so the command can serve all waiters when it commits.
 
-use ochre_base::token;
 use ochre_command::Key;
 use ochre_command::spec::{Extent, FEW, Flags, Preview};
 use ochre_keyspace::admission::Obstacle;
 use ochre_keyspace::db::Stored;
-use ochre_keyspace::detach::{Before, DetachedKeys};
 use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
 
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::admit::{self, Retry, Scope};
+use crate::request::admit::{Retry, Scope};
 use crate::state::registry::Row;
-use crate::worker::{Caller, Worker};
+use crate::worker::Worker;
 
 /// Run time from which a command counts as slow, in nanoseconds.
 pub(crate) const SLOW_NS: u64 = 1_000_000;
@@ -40,11 +38,18 @@ pub(crate) fn is_long(
     args: &[&[u8]],
     keys: &[Key<'_>],
 ) -> bool {
-    let may_be = !matches!(row.spec.extent, Extent::Few | Extent::Arguments)
-        || args.len() > ARGS
-        || cx.worker.all_are_slow;
     // No client runs beside a lane, so it gains nothing by detaching.
-    may_be && !cx.worker.is_lane() && has_much_to_do(cx, locked, row, args, keys)
+    may_be_long(cx, row, args)
+        && !cx.worker.is_lane()
+        && has_much_to_do(cx, locked, row, args, keys)
+}
+
+/// Whether [`is_long`] needs a look at the data.
+#[inline]
+pub(crate) fn may_be_long(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    !matches!(row.spec.extent, Extent::Few | Extent::Arguments)
+        || args.len() > ARGS
+        || cx.worker.all_are_slow
 }
 
 fn has_much_to_do(
@@ -108,53 +113,5 @@ pub(crate) fn check_turn(
 pub(crate) fn request_hand_off(engine: &Engine, worker: &Worker) {
     if worker.has_event_loop {
         engine.host.takes_long(worker.index);
-    }
-}
-
-/// Announces a slow command, and detaches its keys if that is possible now. `locked` is then the
-/// private shard that holds them. `before` is given if the command has written already.
-#[cold]
-pub(crate) fn begin(
-    engine: &'static Engine,
-    worker: &Worker,
-    locked: &mut Locked<'static>,
-    keys: &[Key<'_>],
-    writes: bool,
-    before: Option<&Before>,
-) -> Option<DetachedKeys<'static>> {
-    let held = std::mem::replace(locked, engine.shards.lock_none());
-    let destinations = if writes { admit::destinations(&held, keys) } else { Vec::new() };
-    match held.detach(&admit::with_names(keys, &destinations), &worker.runner, before) {
-        Ok(detached) => {
-            *locked = detached.lock();
-            token::set_detached(true);
-            Some(detached)
-        }
-        Err(mut held) => {
-            if before.is_none() && !held.is_exclusive() {
-                held.note_all_numbers();
-            }
-            *locked = held;
-            None
-        }
-    }
-}
-
-/// Moves the keys back, and notifies the watchers and waiters of changed ones. The caller commits.
-#[cold]
-pub(crate) fn end(
-    engine: &'static Engine,
-    worker: &mut Worker,
-    locked: &mut Locked<'static>,
-    detached: DetachedKeys<'static>,
-) {
-    let private = std::mem::replace(locked, engine.shards.lock_none());
-    let (attached, changes) = detached.attach(private);
-    *locked = attached;
-    token::set_detached(false);
-    for (db, name) in &changes {
-        worker.with_data(engine, locked, Caller::server(*db), |data| {
-            data.notify_blocked_and_watching(Key::new(name));
-        });
     }
 }

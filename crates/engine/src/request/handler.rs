@@ -1,6 +1,6 @@
 //! Runs a handler. Clients, transactions, scripts and slow commands all come through here.
 
-use ochre_base::token::{self, Phase};
+use ochre_base::token;
 use ochre_command::ctx::Block;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
@@ -16,9 +16,8 @@ use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{HandlerError, HandlerResult};
-use crate::request::copies;
 use crate::session::Session;
-use crate::state::registry::{Row, Run};
+use crate::state::registry::Row;
 use crate::worker::{Caller, Worker};
 
 /// The error for an undeclared key in a script that was proven to use only declared keys. A bug in
@@ -64,17 +63,6 @@ pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -
         keys.iter().all(|key| locked.widen(key.hash))
     };
     if is_locked { Ok(()) } else { Err(UNDECLARED) }
-}
-
-/// Records that a command of a script or transaction has run, and was not refused for memory.
-/// `has_changed` tells whether it has counted a change. Only data commands count all of theirs.
-#[inline]
-pub(crate) fn advance_phase(row: &Row, has_changed: bool) {
-    if row.spec.flags.contains(Flags::WRITE) && (has_changed || matches!(row.run, Run::Server)) {
-        token::advance(Phase::Written);
-    } else if row.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
-        token::advance(Phase::Running);
-    }
 }
 
 /// Runs a data command for a session, under its locks. The effects stay pending.
@@ -155,8 +143,6 @@ const REPORT_BYTES: usize = 1024;
 
 /// Calls the handler of a session or server command. An error rolls the reply back.
 pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> HandlerResult {
-    copies::reserve(cx, row, args)?;
-
     let start = cx.out.end();
     let result = table::handler(cx.engine.registry, row).call(cx, args, row);
     // A transaction can repeat a long report, such as INFO, until the memory is full.

@@ -1,7 +1,7 @@
 //! Replayed commands: those of the primary's stream and of files.
 //!
-//! Their effects belong to the data set already. So they bypass authentication, ACLs, size and
-//! memory limits, and the checks of role, replica count and disk errors. The gate refuses only
+//! Their effects belong to the data set already. So they bypass authentication, ACLs, size
+//! limits, `maxmemory`, and the checks of role, replica count and disk errors. The gate refuses only
 //! commands that are invalid in a stream. A pause delays the primary's stream, but not a file.
 //!
 //! **Errors are never silent.** All are counted. The first `ERRORS_SHOWN` are logged, and then one

@@ -3,6 +3,7 @@
 use ochre_base::memory::Working;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
+use ochre_command::outcome::OVER_BUDGET;
 use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
@@ -13,14 +14,16 @@ use crate::cluster::{self, gather};
 use crate::context::Context;
 use crate::request::admit::{self, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
-use crate::request::copies;
+use crate::request::execution::Execution;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
+use crate::request::room::{self, Reservation, Shortage};
 use crate::request::{blocking, detach, replayed, services, watch};
 use crate::session::{ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
+use crate::state::multi::Multi;
 use crate::state::registry::{Row, Run};
-use crate::state::wait::Reason;
+use crate::state::wait::{self, Reason};
 use crate::worker::{Caller, Worker};
 
 /// Number of immediate retries before a command joins the admission queue.
@@ -86,7 +89,12 @@ fn attempt<'a>(
 
     // Any other command may change the session or the configuration.
     *gate = row.is_plain.then_some(armed);
-    let verdict = armed.check(cx, &Request { row, args, script: None });
+    let request = Request { row, args, script: None };
+    let mut verdict = armed.check(cx, &request);
+    let mut reservation = None;
+    if armed.asks_for_room && verdict.is_ok() {
+        verdict = room::for_command(cx, &request).map(|taken| reservation = taken);
+    }
     // The gate may have evicted keys. Their invalidations precede the reply, as in Redis.
     if armed.gets_pushes {
         tracking::trim_for_command(cx);
@@ -116,7 +124,7 @@ fn attempt<'a>(
         monitor::feed(cx, row, args);
     }
 
-    with_own_memory(cx, |cx| match row.run {
+    with_own_memory(cx, row, reservation.as_ref(), |cx| match row.run {
         Run::Data => run_data(cx, row, args, keys),
         Run::Server => run_session(cx, row, args, is_monitored),
     })?;
@@ -173,11 +181,20 @@ pub(crate) fn postpone(cx: &mut Context<'_>, reason: &'static Reason) -> Step {
 /// Runs a command under its limit on working memory. Only memory that is still allocated after the
 /// command counts towards `maxmemory`.
 #[inline(always)]
-fn with_own_memory<R>(cx: &mut Context<'_>, run: impl FnOnce(&mut Context<'_>) -> R) -> R {
+fn with_own_memory<R>(
+    cx: &mut Context<'_>,
+    row: &Row,
+    reservation: Option<&Reservation>,
+    run: impl FnOnce(&mut Context<'_>) -> R,
+) -> R {
     let _budget = cx.worker.budget(cx.engine);
+    if let Some(reservation) = reservation {
+        reservation.add_to_budget();
+    }
     let mut working = Working::begin();
     let output_before = cx.out.footprint();
     let result = run(cx);
+    debug_assert_eq!(token::take_overdraft(), 0, "{} allocates without asking", row.full_name);
     // The reply belongs to the connection, which declares it at the end of its turn.
     if cx.out.footprint() != output_before {
         working.transfer_to_parent(cx.out.allocated() as i64 - output_before.bytes() as i64);
@@ -223,6 +240,11 @@ fn stop(
     args: &[&[u8]],
     reason: Stop,
 ) -> Result<Step, Retry> {
+    // A command that stops for another reason needs no memory now.
+    if !matches!(reason, Stop::Queue) && reason != Stop::Wait(&wait::MEMORY) {
+        cx.session.claim = None;
+    }
+
     let start = cx.out.end();
     match (reason, row) {
         (Stop::Wait(reason), _) => return Ok(postpone(cx, reason)),
@@ -230,7 +252,16 @@ fn stop(
         // With this need, further scripts yield to the command.
         (Stop::Behind(script), _) => return Err(Retry::new(script.into(), Scope::Exclusive)),
         (Stop::Refuse(error), _) => refuse(cx, row, &error),
-        (Stop::Queue, Some(row)) => queue(cx, row, args),
+        (Stop::Queue, Some(row)) => match room::for_queue(cx, row, args) {
+            Ok(_room) => queue(cx, row, args),
+            Err(Shortage::Wait) => return Ok(postpone(cx, &wait::MEMORY)),
+            Err(Shortage::Refused) => {
+                // EXEC will fail, so the queue is of no use.
+                cx.session.multi = Some(Multi::default());
+                transaction::publish_multi(cx);
+                refuse(cx, Some(row), &OVER_BUDGET);
+            }
+        },
         (Stop::Close | Stop::Queue, _) => cx.session.close_after_reply = true,
     }
     finish(cx, row, start);
@@ -335,7 +366,7 @@ fn run_data<'a>(
 ) -> Result<(), Retry> {
     let engine = cx.engine;
     let writes = row.spec.flags.contains(Flags::WRITE);
-    let mut locked = if handler::goes_beyond(row, keys) {
+    let locked = if handler::goes_beyond(row, keys) {
         admit_beyond_keys(cx, row)?
     } else if row.spec.flags.contains(Flags::COMPANIONS) {
         admit::with_companions(cx, keys)?
@@ -343,9 +374,9 @@ fn run_data<'a>(
         admit::command(cx, Scope::of(keys, writes))?
     };
 
-    let mut detached = None;
+    let mut execution = Execution::begin(cx, locked, true);
     let mut long_since_ns = None;
-    if detach::is_long(cx, &locked, row, args, keys) {
+    if detach::is_long(cx, &execution.locked, row, args, keys) {
         // If such a command was quick the last time, a queue of them would cost more than they do.
         let is_likely = !cx.session.was_overestimated || cx.worker.all_are_slow;
         detach::check_turn(cx, row.spec.flags, keys, is_likely)?;
@@ -353,38 +384,33 @@ fn run_data<'a>(
             detach::request_hand_off(engine, cx.worker);
         }
         long_since_ns = Some(engine.host.ticks_ns());
-        detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
+        execution.detach(engine, cx.worker, keys, writes, None);
     } else if cx.session.was_slow {
         // The estimate can miss, and overlapping slow commands must not starve a ticket.
         detach::check_turn(cx, row.spec.flags, keys, false)?;
     }
 
     let call = Call { row, args, keys, may_block: !cx.worker.is_replaying() };
-    let start = cx.out.end();
-    token::allow_restart();
-    let block = run_for_client(cx, &mut locked, call);
+    let block = run_for_client(cx, &mut execution.locked, call);
     if let Some(since_ns) = long_since_ns {
         cx.session.was_overestimated = engine.host.ticks_ns() < since_ns + detach::QUICK_NS;
     }
 
-    if let Some(detached) = detached {
-        detach::end(engine, cx.worker, &mut locked, detached);
-    }
-
-    commit(engine, cx.worker, &mut locked, cx.session.db);
+    execution.commit(cx);
     if cx.worker.is_in_group() {
-        cx.session.held.cover(engine.group.last_changes.of(&locked));
+        cx.session.held.cover(engine.group.last_changes.of(&execution.locked));
     }
 
     // The locks are still held, so no write can come between the failed attempt and the wait.
     if let Some(block) = block {
-        blocking::enqueue(cx, &mut locked, row, *block);
+        blocking::enqueue(cx, &mut execution.locked, row, *block);
     }
-    drop(locked);
 
-    if token::must_restart() && cx.out.is_error_at(start) {
-        return Err(admit::restart(cx, start, Scope::of(keys, writes)));
+    // The command may have done without the memory for which it was preempted.
+    if token::must_restart() && !cx.out.is_error_at(execution.reply_start) {
+        token::advance(token::Phase::Running);
     }
+    execution.end(cx, Scope::of(keys, writes))?;
     if keys.is_empty() && !cx.worker.work.seen_expired.is_empty() {
         delete_seen_expired(cx);
     }
@@ -418,10 +444,8 @@ pub(crate) fn run_for_client(
 ) -> Option<Box<ochre_command::ctx::Block>> {
     let reply_max = reply_max(cx.worker, cx.session);
     let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
-    let result = copies::reserve(cx, call.row, call.args).and_then(|()| {
-        let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
-        handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply)
-    });
+    let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
+    let result = handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply);
     result.unwrap_or_else(|error| {
         fail(cx, call.row, &error);
         None
@@ -456,7 +480,9 @@ fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
             let db = args.get(1).and_then(|arg| parse_i64(arg)?.try_into().ok());
             multi.db = db.filter(|db| *db < cx.worker.runtime.databases).or(multi.db);
         }
-        multi.push(row.id, args, cx.worker.work.large_argument.clone());
+        if !multi.aborted {
+            multi.push(row, args, cx.worker.work.large_argument.clone());
+        }
 
         let info = &cx.session.info;
         let relaxed = std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,6 @@
 //! All connected clients of all loops, by id: for CLIENT LIST, CLIENT KILL and INFO.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
@@ -27,6 +27,8 @@ pub struct Clients {
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
     /// The clients that were added beyond the limit, oldest first. Locked before `by_id`.
     reserved: Mutex<Vec<Arc<ClientInfo>>>,
+    /// The IDs of the clients that have hung up while their commands wait. Locked after `by_id`.
+    departed: Mutex<BTreeSet<u64>>,
 }
 
 impl Clients {
@@ -76,7 +78,23 @@ impl Clients {
 
     /// Removes a disconnected client.
     pub fn remove(&self, id: u64) {
-        self.map().remove(&id);
+        let mut map = self.map();
+        map.remove(&id);
+        self.departed.lock().remove(&id);
+    }
+
+    /// Records that a client has hung up while its commands wait. They still run, unless its place is needed.
+    pub fn note_departure(&self, id: u64) {
+        let map = self.map();
+        self.departed.lock().extend(map.contains_key(&id).then_some(id));
+    }
+
+    /// Adds a client in the place of the oldest one that has hung up, which the caller must close.
+    pub fn replace_departed(&self, info: &Arc<ClientInfo>) -> Option<Arc<ClientInfo>> {
+        let mut map = self.map();
+        let departed = map.remove(&self.departed.lock().pop_first()?)?;
+        map.insert(info.id, Arc::clone(info));
+        Some(departed)
     }
 
     /// Number of clients.

@@ -14,20 +14,18 @@
 //!
 //! **Memory.** A mailbox has one message for each waiting client, and pushes until its loop's next
 //! iteration, which applies the output limits. That loop may get no CPU time for a while, so no loop reads
-//! further commands while the pushes would not fit into the memory pool ([`is_backed_up`]).
+//! further commands while many pushes wait and memory is tight ([`is_backed_up`]).
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::{Mutex, MutexGuard};
 use std::any::Any;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError};
 #[cfg(not(feature = "shuttle"))]
 use std::sync::{Mutex, MutexGuard};
 
-use ochre_base::pool;
+use ochre_base::ledger::{self, Held, Response, holder};
 use ochre_base::recipient::Recipient;
 use ochre_os::channel::Sender;
-use ochre_os::process::Local;
 use ochre_resp::Output;
 use smallvec::SmallVec;
 
@@ -144,40 +142,10 @@ impl Push {
     }
 }
 
-/// The output that the pushes in all mailboxes will become, in bytes. Small amounts are left out, so that
-/// it is usually 0.
-static UNDELIVERED: Local<AtomicUsize> = Local::new(AtomicUsize::new(0));
-
-/// Whether pushes wait in mailboxes, and the memory pool has no room for their output.
+/// Whether memory is tight, and so many pushes wait in mailboxes that their output matters.
 #[inline]
 pub fn is_backed_up() -> bool {
-    let bytes = UNDELIVERED.get().load(Relaxed);
-    bytes > 0 && pool::spare(0) < bytes
-}
-
-/// One mailbox's share of [`UNDELIVERED`].
-#[derive(Default)]
-struct Undelivered {
-    bytes: usize,
-    published: usize,
-}
-
-impl Undelivered {
-    fn add(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        if self.bytes - self.published > pool::step() {
-            UNDELIVERED.get().fetch_add(self.bytes - self.published, Relaxed);
-            self.published = self.bytes;
-        }
-    }
-}
-
-impl Drop for Undelivered {
-    fn drop(&mut self) {
-        if self.published > 0 {
-            UNDELIVERED.get().fetch_sub(self.published, Relaxed);
-        }
-    }
+    ledger::calls_for(Response::StopReading) && ledger::bytes::<holder::Pushes>() > ledger::step()
 }
 
 /// Pushes in order, each with the ascending IDs of its clients.
@@ -239,7 +207,7 @@ struct Queue {
     migrants: Vec<Migrant>,
     messages: Vec<Message>,
     pushes: Pushes,
-    undelivered: Undelivered,
+    undelivered: Held<holder::Pushes>,
     /// Older pushes for clients whose connections are currently on other threads.
     kept: Vec<(u64, Push)>,
     /// The loop waits for events, or is about to, and has not been woken.
@@ -304,7 +272,7 @@ impl Mailbox {
         queue.asleep = false;
         std::mem::swap(&mut queue.messages, messages);
         std::mem::swap(&mut queue.pushes, pushes);
-        queue.undelivered = Undelivered::default();
+        queue.undelivered.set(0);
         for &client in away {
             queue.kept.extend(take_out(pushes, client).map(|push| (client, push)));
         }

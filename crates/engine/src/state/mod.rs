@@ -20,6 +20,7 @@ pub mod mailbox;
 pub mod migrate_round;
 pub mod migrations;
 pub mod move_gate;
+pub mod multi;
 pub mod own_keys;
 pub mod pause;
 pub mod prefix_walk;

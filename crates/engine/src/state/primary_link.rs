@@ -114,6 +114,8 @@ pub struct LinkView {
     pub failed_syncs: u32,
     /// The age of the data.
     pub freshness: Freshness,
+    /// The replica has stopped applying the stream, because its memory is full.
+    pub lacks_memory: bool,
     /// The primary has said that this replica is ahead, and waits for a failover.
     pub keeps_data: bool,
     /// The [`Freshness::Unrelated`] data needs no safety copy, because other nodes have it.

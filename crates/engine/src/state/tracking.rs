@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::padded::CachePadded;
 use ochre_keyspace::notify::Reader;
 use ochre_keyspace::shard::DbIndex;
@@ -106,13 +106,13 @@ pub struct NameList {
     /// The sorted names, each with the database of its change. Tracking by key knows no databases,
     /// and gives 0.
     pub(crate) keys: Vec<(Box<[u8]>, DbIndex)>,
-    _size: Uncounted,
+    _size: Held<holder::Tracking>,
 }
 
 impl NameList {
     pub(crate) fn of(keys: &[(&[u8], DbIndex)]) -> Arc<Self> {
         Arc::new(Self {
-            _size: Uncounted::new(keys.iter().map(|(name, _)| name.len()).sum()),
+            _size: Held::new(keys.iter().map(|(name, _)| name.len()).sum()),
             keys: keys.iter().map(|&(name, db)| (Box::from(name), db)).collect(),
         })
     }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::recipient::Recipient;
 use ochre_os::sync::{Condvar, Mutex, MutexGuard};
 
@@ -109,7 +109,7 @@ struct State {
     /// Sequence number of the oldest queued chunk.
     first: u64,
     /// Total size of the queued chunks.
-    size: Uncounted,
+    size: Held<holder::Snapshot>,
     /// The next chunk of each reader, by client id.
     readers: BTreeMap<u64, u64>,
     /// Set at the end: true if the snapshot is complete.

@@ -44,7 +44,9 @@ pub const ADMISSION: Reason = reason("admission", Waker, Never);
 pub const INDEX: Reason = reason("index", Waker, Never);
 /// An administrative command has run, and its reply waits for all older commands (G5).
 pub const BARRIER: Reason = reason("barrier", Waker, Never);
-/// The memory pool cannot hold more input, so the connection is not read.
+/// A pipeline pauses until its client has read the replies, because memory is tight.
+pub const UNREAD_OUTPUT: Reason = reason("unread-output", OwnOutput, After(1000));
+/// There is no room yet for the client's input, its transaction or its command.
 pub const MEMORY: Reason = reason("memory", Timer, After(10));
 
 /// A reason for which a client waits.
@@ -66,7 +68,7 @@ pub enum Wakeup {
     /// The commit offset or a replica's write limit rises. The waiting side asks for
     /// `Message::Replicated` first, by `Group::wake_on_commit`.
     Replication,
-    /// The event loop has sent some of the client's held output.
+    /// The event loop has sent some of the client's output.
     OwnOutput,
     /// No event tells of the end, so only the deadline counts.
     Timer,

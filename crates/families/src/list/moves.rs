@@ -12,14 +12,13 @@
 //! LMOVEM is logged as commands that every Redis version supports. Source: documentation of Redis
 //! 7.2; of LMOVEM, Redis 8.10. Cost: O(1) for each element.
 
-use ochre_base::{pool, token};
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Group, KeySpec};
 use ochre_command::{Ctx, Key};
-use ochre_types::limits::PageLimit;
-use ochre_types::list::{End, List, ListRef};
+use ochre_types::list::{End, ListRef};
 use smallvec::SmallVec;
 
 use super::{
@@ -98,7 +97,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
         });
         if same {
             // Pushing in the same edit keeps a one-element list from being deleted.
-            push_again(list, page, to, &element);
+            list.push(page, to, &element);
         }
         Ok(())
     })?;
@@ -107,7 +106,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     };
     if !same {
         ctx.data.edit(target, Some(new_list), |value, limits, _| {
-            push_again(list_mut(value)?, limits.list_page(), to, &element);
+            list_mut(value)?.push(limits.list_page(), to, &element);
             Ok(())
         })?;
     }
@@ -120,13 +119,6 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
         ctx.reply.bulk(&element);
     }
     Ok(true)
-}
-
-/// Pushes an element that was just popped. It needs no further memory, if the allocator reuses or
-/// returns the pages that the pop has freed.
-fn push_again(list: &mut List, page: PageLimit, to: End, element: &[u8]) {
-    pool::note_allocation(element.len());
-    list.push(page, to, element);
 }
 
 /// The bytes of the `count` elements at one end of a list, or somewhat more. A move needs as many
@@ -263,7 +255,7 @@ fn move_block(
         several.arrange(&mut block);
         if same {
             for element in several.pushed(&block) {
-                push_again(list, page, several.to, element);
+                list.push(page, several.to, element);
             }
         }
         Ok(())
@@ -279,7 +271,7 @@ fn move_block(
             let list = list_mut(value)?;
             let page = limits.list_page();
             for element in several.pushed(&block) {
-                push_again(list, page, several.to, element);
+                list.push(page, several.to, element);
             }
             Ok(())
         })?;

@@ -5,7 +5,9 @@ use ochre_base::compat::Compat;
 use ochre_command::args::int_or;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Begin, CommandSpec, Copies, Extent, Find, Flags, Group, KeyFlags, KeySpec,
+};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 
@@ -32,6 +34,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::range(1, -1, 2, UPDATES)])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .extent(Extent::Arguments)
+        .copies(Copies::OnceButValue)
         .docs(
             "1.0.1",
             "Stores strings at multiple keys atomically.",
@@ -41,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("msetnx", -3, WRITE, Group::String, msetnx)
         .keys(&[KeySpec::range(1, -1, 2, KeyFlags::OW.union(KeyFlags::INSERT))])
         .extent(Extent::Arguments)
+        .copies(Copies::OnceButValue)
         .docs(
             "1.0.1",
             "Stores strings at multiple keys, unless any of the keys exists.",
@@ -55,6 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         }])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .extent(Extent::Arguments)
+        .copies(Copies::OnceButValue)
         .docs(
             "9.1.0",
             "Stores strings at multiple keys atomically, with an optional condition and time to \

@@ -39,9 +39,9 @@ mod tests;
 
 use std::sync::Arc;
 
+use ochre_base::ledger;
 use ochre_base::lock_waits::{EXCLUSIVE_LOCK, Spinning};
 use ochre_base::padded::CachePadded;
-use ochre_base::pool;
 use ochre_base::token::{self, Phase};
 
 use self::queue::{Need, Queue, Ticket, Wait};
@@ -302,7 +302,9 @@ impl Shards {
             }
             Obstacle::Exclusive => mark(&self.admission.exclusive.0, AWAITED, &|flag| flag != 0),
             Obstacle::Ticket(number) => self.admission.queue.has(number),
-            Obstacle::Memory => pool::wake_after_shortage(Arc::clone(&self.admission.queue).into()),
+            Obstacle::Memory => {
+                ledger::wake_after_contention(Arc::clone(&self.admission.queue).into())
+            }
         }
     }
 
@@ -424,7 +426,7 @@ impl<'k> Runner<'k> {
         if self.is_current() { Ok(Locked::widening(self.shards)) } else { Err(Refusal::Outdated) }
     }
 
-    /// Checks whether a slow command on `keys` may start. Fails while memory is short, with a running
+    /// Checks whether a slow command on `keys` may start. Fails while commands compete for memory, with a running
     /// command if [`SLOW_MAX`] is reached, or with an older waiting one. Without `is_known`, the
     /// command may not be slow, so only urgent waiting commands count.
     #[inline]
@@ -437,7 +439,7 @@ impl<'k> Runner<'k> {
         let Admission { queue, slow, .. } = &self.shards.admission;
         if self.is_delegate {
             Ok(())
-        } else if pool::is_short() && token::phase() != Phase::Unlimited {
+        } else if ledger::is_contended() && token::phase() != Phase::Unlimited {
             Err(Obstacle::Memory)
         } else if slow.load(Relaxed) >= SLOW_MAX
             && let Some((slot, word)) = self.shards.find_slot(|_, word| word & ANNOUNCED != 0)

@@ -102,7 +102,7 @@ impl State {
     }
 }
 
-/// The memory pool wakes the queue at the end of a shortage.
+/// The ledger wakes the queue when commands no longer compete for memory.
 impl Wake for Queue {
     fn wake(self: Arc<Self>) {
         Self::wake(&self, Obstacle::Memory);

@@ -25,8 +25,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use ochre_base::memory::{self, Uncounted, Working};
-use ochre_base::pool;
+use ochre_base::ledger::{self, Fill, Held, holder};
+use ochre_base::memory::Working;
 use ochre_types::compression::{Heat, SHORT_MAX, Sizes, Window};
 use ochre_types::table::EntryRef;
 
@@ -41,8 +41,8 @@ const READ_POINTS: u8 = 1;
 const WRITE_POINTS: u8 = 4;
 const WARM_POINTS: u8 = 8;
 const HOT_POINTS: u8 = 64;
-/// Memory is short in the last such part of the limit. Hot keys may take as much of a cache that evicts.
-const MARGIN_SHARE: usize = 16;
+/// Hot keys may take such a part of a cache that evicts.
+const HOT_SHARE: usize = 16;
 /// Keys are not evicted for a hot key above such a part of the limit.
 const HOT_KEY_SHARE: usize = 4;
 /// One step of cooling ends after it has copied so many bytes.
@@ -108,19 +108,20 @@ impl Cooling {
 
     /// The bytes that raw keys must not exceed. Without `maxmemory`, they leave half of the process's memory.
     fn limit(&self) -> usize {
-        Some(self.maxmemory.load(Relaxed)).filter(|it| *it > 0).unwrap_or(pool::memory_max() / 2)
+        Some(self.maxmemory.load(Relaxed)).filter(|it| *it > 0).unwrap_or(ledger::size() / 2)
     }
 
-    fn is_short(&self, used: usize) -> bool {
-        used > self.limit() - self.limit() / MARGIN_SHARE
+    /// The fill of the limit with `more` bytes of data. Memory is short from [`Fill::Near`] on.
+    fn fill(&self, more: usize) -> Fill {
+        ledger::fill(self.limit(), more)
     }
 
-    /// The table of the module's comment, for a key of `bytes` with which the data would take `used`.
-    fn permit(&self, points: u8, bytes: usize, used: usize) -> Option<Permit> {
+    /// The table of the module's comment, for a key of `bytes` with which the data would have this `fill`.
+    fn permit(&self, points: u8, bytes: usize, fill: Fill) -> Option<Permit> {
         if points < WARM_POINTS {
             return None;
         }
-        if !self.is_short(used) {
+        if fill == Fill::Roomy {
             return Some(Permit::Warm);
         }
         if points < HOT_POINTS {
@@ -129,15 +130,10 @@ impl Cooling {
 
         // One key may exceed the allowance, because a large one costs the most at each use.
         let may_evict = self.evicts.load(Relaxed) && bytes <= self.limit() / HOT_KEY_SHARE;
-        let allowance = if may_evict { self.limit() / MARGIN_SHARE } else { 0 };
+        let allowance = if may_evict { self.limit() / HOT_SHARE } else { 0 };
         let lease = Lease::take(&self.hot_bytes, bytes, allowance);
-        lease.map(Permit::Hot).or_else(|| (used <= self.limit()).then_some(Permit::Warm))
+        lease.map(Permit::Hot).or_else(|| (fill == Fill::Near).then_some(Permit::Warm))
     }
-}
-
-/// The bytes of the data. Unlike [`memory::counted`], it includes what a running script has added.
-fn used() -> usize {
-    memory::used().saturating_sub(memory::uncounted())
 }
 
 /// The values that one step has copied from a shard.
@@ -164,7 +160,9 @@ impl Compression {
             return;
         }
 
-        if let Some(permit) = self.cooling.permit(points, sizes.raw, used() + sizes.saved()) {
+        if let Some(permit) =
+            self.cooling.permit(points, sizes.raw, self.cooling.fill(sizes.saved()))
+        {
             db.decompress(key, slot);
             self.list(db, key, heat, permit, now);
         }
@@ -193,7 +191,8 @@ impl Compression {
 
         let heat = old.unwrap_or_default().plus(WRITE_POINTS, now);
         let points = heat.points(now);
-        let permit = (points >= WARM_POINTS).then(|| self.cooling.permit(points, length, used()));
+        let permit = (points >= WARM_POINTS)
+            .then(|| self.cooling.permit(points, length, self.cooling.fill(0)));
         match permit.flatten() {
             Some(permit) => self.list(db, key, heat, permit, now),
             None if length > SHORT_MAX => self.list(db, key, heat, Permit::Warm, now),
@@ -210,7 +209,7 @@ impl Compression {
     /// dictionary to do so. Otherwise commands that are never refused, such as HDEL, would outgrow `maxmemory`.
     pub fn note_edit(&self, db: &mut Db, key: Key<'_>, former: Arc<Dictionary>) {
         if !self.has_dictionary()
-            && self.cooling.is_short(used())
+            && self.cooling.fill(0) > Fill::Roomy
             && let Some(slot) = db.find(key)
         {
             self.compress_now(db, key, slot, Heat::default(), Some(former));
@@ -296,7 +295,9 @@ impl Compression {
         // Other threads must not evict keys for memory that is about to be freed.
         let _leaving = {
             let _at_once = Working::begin();
-            Uncounted::new(step.pieces.iter().map(|(_, piece)| piece.stored_length()).sum())
+            Held::<holder::Garbage>::new(
+                step.pieces.iter().map(|(_, piece)| piece.stored_length()).sum(),
+            )
         };
         let mut results =
             Vec::from_iter(step.pieces.iter().map(|(_, it)| it.compress(&dictionary)));
@@ -329,7 +330,7 @@ impl Compression {
         version: u64,
         now: Window,
     ) -> Step {
-        let used = used();
+        let fill = self.cooling.fill(0);
         let mut step = Step::default();
 
         for (index, db) in shard.dbs_mut() {
@@ -337,7 +338,7 @@ impl Compression {
                 db.warm = WarmKeys::default();
             }
             // A snapshot would copy each key that changes its form.
-            if db.is_captured() && urgency == Urgency::Regular && !self.cooling.is_short(used) {
+            if db.is_captured() && urgency == Urgency::Regular && fill == Fill::Roomy {
                 continue;
             }
 
@@ -349,7 +350,7 @@ impl Compression {
                 let Some((heat, bytes)) = db.raw_state(slot, listed) else { continue };
 
                 // A quarter of the points suffices to stay raw, so that a key does not flap at a threshold.
-                let permit = self.cooling.permit(heat.points(now).saturating_mul(4), bytes, used);
+                let permit = self.cooling.permit(heat.points(now).saturating_mul(4), bytes, fill);
                 let permit = permit.filter(|permit| match urgency {
                     Urgency::Regular => bytes > 0,
                     Urgency::BeforeEviction => bytes > 0 && matches!(permit, Permit::Hot(_)),

@@ -38,7 +38,7 @@ pub fn estimate_savings(store: &impl Store, seed: u64) -> Option<usize> {
         return None;
     }
 
-    let dictionary = sample.train(store)?;
+    let dictionary = sample.train()?;
     let saved = sample.test(&dictionary).1 * sample.memory;
     Some((saved as usize).saturating_sub(dictionary.heap_bytes()))
 }
@@ -158,8 +158,8 @@ impl Sample {
     }
 
     /// `None` if zstd has no memory.
-    pub(super) fn train(&self, store: &impl Store) -> Option<Dictionary> {
-        Dictionary::train(&self.training, &self.lengths, |bytes| store.has_room(bytes))
+    pub(super) fn train(&self) -> Option<Dictionary> {
+        Dictionary::train(&self.training, &self.lengths)
     }
 
     /// The sizes of the test values under a dictionary, and the share of their memory that it would save.

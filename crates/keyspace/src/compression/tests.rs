@@ -24,7 +24,6 @@ const LATER: u64 = 1 << 41;
 struct Bench {
     shards: Shards,
     now_ms: Cell<i64>,
-    has_room: bool,
 }
 
 /// A store, and what another thread does before each visit.
@@ -33,10 +32,6 @@ struct Visited<'a>(&'a Bench, &'a dyn Fn());
 impl Store for Visited<'_> {
     fn count(&self) -> ShardId {
         1
-    }
-
-    fn has_room(&self, _: usize) -> bool {
-        self.0.has_room
     }
 
     fn window(&self) -> Window {
@@ -51,7 +46,7 @@ impl Store for Visited<'_> {
 
 impl Bench {
     fn with_one_string() -> Self {
-        let bench = Self { shards: Shards::new(1), now_ms: Cell::new(0), has_room: true };
+        let bench = Self { shards: Shards::new(1), now_ms: Cell::new(0) };
         bench.shards.compression.switch(true);
         bench.set(0, &PROSE[..2000]);
         bench
@@ -372,16 +367,4 @@ fn a_flush_discards_the_dictionary_that_is_being_trained() {
     let compression = &bench.shards.compression;
     compression.run_round(&Visited(&bench, &|| compression.note_flush()), 0.1, 1);
     assert_eq!(compression.pin().count(), 0);
-}
-
-#[test]
-fn a_process_without_room_for_the_trainer_still_compresses() {
-    let bench = Bench { has_room: false, ..Bench::with_one_string() };
-    for name in 1..200 {
-        bench.set(name, &PROSE[usize::from(name) * 40..][..1000]);
-    }
-    bench.replace_dictionary();
-
-    let sizes = bench.sizes();
-    assert!(sizes.values == 200 && sizes.ratio() > 4.0, "{sizes:?}");
 }

@@ -30,9 +30,6 @@ pub trait Store {
     /// Number of shards.
     fn count(&self) -> ShardId;
 
-    /// Whether the process can allocate so many more bytes.
-    fn has_room(&self, bytes: usize) -> bool;
-
     /// The present time.
     fn window(&self) -> Window;
 
@@ -141,7 +138,7 @@ impl Compression {
             return Some(());
         }
 
-        let dictionary = sample.train(store)?;
+        let dictionary = sample.train()?;
         let new = sample.test(&dictionary).0;
         let old = self.current().map_or(new, |current| sample.test(&current).0);
         let is_better =

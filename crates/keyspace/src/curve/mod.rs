@@ -21,7 +21,8 @@ mod prediction;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use ochre_base::clock::UnixTime;
-use ochre_base::memory::{self, Uncounted, Working};
+use ochre_base::ledger::{Held, holder};
+use ochre_base::memory::{self, Working};
 use ochre_base::padded::CachePadded;
 use ochre_os::sync::Mutex;
 
@@ -106,7 +107,7 @@ pub struct Curve {
 #[derive(Debug, Default)]
 struct State {
     prediction: Option<Box<Prediction>>,
-    size: Uncounted,
+    size: Held<holder::Server>,
 }
 
 impl Curve {

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::ledger::{self, Held, Response, holder};
+use ochre_base::memory::occupied;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 
 use super::effects::{EXEC, MULTI, write_bulk};
@@ -40,6 +41,8 @@ pub(super) struct Backlog {
     pub(super) selected: Option<DbIndex>,
     /// Pinned offsets by reader ID. Bytes from these offsets on are kept regardless of the limit.
     pub(super) pins: BTreeMap<u64, u64>,
+    /// Like a pin, for bytes that nobody is reading yet. They are dropped when memory is tight.
+    pub(super) kept_from: Option<u64>,
     /// Ranges of offsets that replicas receive and the AOF omits, in ascending order.
     pub(super) replica_only: VecDeque<Range<u64>>,
     /// Records of mass deletions that the AOF may not have written yet, in ascending order.
@@ -47,7 +50,7 @@ pub(super) struct Backlog {
     /// The log mirrors a primary's stream.
     pub(super) follows: bool,
     /// The bytes beyond the limit, which readers have pinned.
-    pinned: Uncounted,
+    pinned: Held<holder::Log>,
 }
 
 impl Backlog {
@@ -247,11 +250,12 @@ impl Backlog {
 
     pub(super) fn trim(&mut self) {
         debug_assert!(self.start <= self.end);
+        let kept_from = self.kept_from.filter(|_| !ledger::calls_for(Response::Drop));
         while self.chunks.len() > 1 {
             let first = self.chunks[0].len() as u64;
             let next = self.start + first;
             let is_in_backlog = self.end - next < self.limit as u64;
-            if is_in_backlog || self.pins.values().any(|pin| next > *pin) {
+            if is_in_backlog || self.pins.values().chain(&kept_from).any(|pin| next > *pin) {
                 break;
             }
             self.start += first;

@@ -225,7 +225,7 @@ fn grow(out: &mut Vec<u8>, needed: usize) {
     /// Room for the options behind a value, in bytes. Otherwise `PX 100` would double a huge record.
     const OPTIONS_BYTES: usize = 256;
 
-    // A large chunk takes no further command, so the pool need not keep room for another growth.
+    // A large chunk takes no further command, so the ledger need not keep room for another growth.
     let largest_growth = memory::largest_growth();
     out.reserve(needed + OPTIONS_BYTES);
     memory::set_largest_growth(largest_growth);

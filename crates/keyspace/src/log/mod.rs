@@ -307,6 +307,13 @@ impl ReplicationLog {
         backlog.trim();
     }
 
+    /// Retains the bytes from `offset` on in case a reader asks for them, while there is memory to spare.
+    pub fn keep_from(&self, offset: Option<u64>) {
+        let backlog = &mut self.state().backlog;
+        backlog.kept_from = offset;
+        backlog.trim();
+    }
+
     /// Pins `offset` for a reader if it is within the backlog; otherwise returns false.
     pub fn pin_if_held(&self, reader: u64, offset: u64) -> bool {
         let backlog = &mut self.drained().backlog;

@@ -232,7 +232,7 @@ impl Walker {
             if let Some(next) = next {
                 next.fetch();
             }
-            if let Some((_uncounted, orphan)) = orphan {
+            if let Some((_held, orphan)) = orphan {
                 self.walk_orphan(orphan, turn);
             }
             self.close_keys(id, turn);

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ochre_base::clock::UnixTime;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_types::capture::Head;
 use ochre_types::value::Value;
 
@@ -47,7 +47,7 @@ pub struct Ticket {
     shared: Arc<Shared>,
     is_closed: AtomicBool,
     /// The value's memory, once only the snapshot needs it.
-    retained: OnceLock<Uncounted>,
+    retained: OnceLock<Held<holder::Snapshot>>,
 }
 
 impl std::fmt::Debug for Ticket {
@@ -128,7 +128,7 @@ impl Opens {
     /// Keeps a deleted value for the snapshot thread.
     pub(crate) fn retain(&mut self, ticket: Arc<Ticket>, value: Value) {
         let bytes = value.heap_bytes() + size_of::<(Ticket, Value)>() + ticket.key.len();
-        ticket.retained.get_or_init(|| Uncounted::new(bytes));
+        ticket.retained.get_or_init(|| Held::new(bytes));
         self.taken.push((ticket, value));
     }
 

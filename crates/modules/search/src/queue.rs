@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use ochre_base::hash::hash;
 use ochre_base::key_hasher::KeyHasher;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_os::sync::{Condvar, Mutex};
 
 use crate::index::Change;
@@ -63,7 +63,7 @@ struct Note {
     /// The number of the key's last write; 0 if only a field has expired.
     write: u64,
     /// The memory that the index will free, because the key was evicted.
-    freeing: Uncounted,
+    freeing: Held<holder::Garbage>,
 }
 
 /// A key that has been copied.
@@ -72,7 +72,7 @@ struct Slot {
     place: Place,
     name: Arc<[u8]>,
     bytes: usize,
-    freeing: Uncounted,
+    freeing: Held<holder::Garbage>,
     /// `None` during the analysis.
     change: Option<Change>,
 }
@@ -344,7 +344,7 @@ impl Queue {
 
     /// Takes the changes that can be applied, each with its key's name and the memory that it will
     /// free. The caller holds the index's write lock until it has applied them.
-    pub(crate) fn take_ready(&self) -> Vec<(Arc<[u8]>, Change, Uncounted)> {
+    pub(crate) fn take_ready(&self) -> Vec<(Arc<[u8]>, Change, Held<holder::Garbage>)> {
         let mut state = self.state.lock();
         let mut ready = Vec::new();
         while let Some(slot) = state.copied.pop_front_if(|slot| slot.change.is_some()) {

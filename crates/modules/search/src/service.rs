@@ -301,7 +301,7 @@ fn analyse_batch(index: &Index, shards: &Shards) -> bool {
 
 /// Decides whether the scan of an index pauses for lack of memory. Logs the start of a pause.
 fn must_pause_scan(index: &Index, server: &dyn Server) -> bool {
-    let must_pause = !index.scan.is_done() && server.is_too_full_to_build();
+    let must_pause = !index.scan.is_done() && !server.may_build();
     let was_paused = index.scan.set_paused(must_pause);
     if must_pause && !was_paused {
         server.report(&format!(

@@ -1,14 +1,57 @@
 //! Memory that is full, or that something other than data takes.
 
+use ochre_base::ledger::holder::{self, Holder};
+
 use super::Severity::{Action, Look};
 use super::{Advice, DAY_S, Evidence, HOUR_S};
 use crate::phrase;
 use crate::recorder::{Counter, Sample};
-use crate::report::Field;
-use crate::words::{count, duration, size};
+use crate::report::{Field, Part, Table, Value};
+use crate::words::{Phrase, count, duration, size};
+
+/// The holders of memory, with their bytes.
+fn holders<'a>(evidence: &Evidence<'a>) -> impl Iterator<Item = (&'a str, f64)> {
+    let rows = evidence.report.rows(Table::HOLDER);
+    rows.map(|(name, row)| (name, row.part(Part::BYTES).and_then(Value::number).unwrap_or(0.0)))
+}
+
+/// What to do about the holder that has the most memory.
+fn largest_holder(name: &str, bytes: f64) -> Phrase {
+    if name == holder::Output::ROW.name {
+        phrase!(
+            "Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them."
+        )
+    } else if name == holder::Tracking::ROW.name {
+        phrase!("The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.")
+    } else {
+        phrase!(
+            "The holder {0} has {1}. INFO memory lists all holders, and the page on memory explains them.",
+            name,
+            size(bytes)
+        )
+    }
+}
 
 /// Reports memory that is full, or will be within a day. A cache that evicts is meant to be full.
 pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
+    let report = evidence.report;
+    let limit = size(report.number(Field::PROCESS_MEMORY_MAX));
+    if report.number(Field::MASTER_STREAM_LACKS_MEMORY) > 0.0 {
+        let title = phrase!("This replica has no memory for the writes of its primary");
+        let detail = phrase!(
+            "It has stopped applying them at {0}. Give it as much memory as the primary has.",
+            limit
+        );
+        return Some(Advice::new(Action, title, detail, "overview".into()));
+    }
+    if matches!(report.text(Field::MEM_PRESSURE), "critical" | "exhausted")
+        && let Some((name, bytes)) = holders(evidence).max_by(|a, b| a.1.total_cmp(&b.1))
+    {
+        let title =
+            phrase!("The server has reached its limit of {0}, and holds writes back", limit);
+        return Some(Advice::new(Action, title, largest_holder(name, bytes), "overview".into()));
+    }
+
     let used = evidence.report.number(Field::USED_MEMORY);
     let maxmemory = evidence.report.number(Field::MAXMEMORY);
     if maxmemory > 0.0 && evidence.report.text(Field::MAXMEMORY_POLICY) != "noeviction" {
@@ -53,7 +96,7 @@ pub(super) fn no_maxmemory(evidence: &Evidence<'_>) -> Option<Advice> {
 
     let title = phrase!("The container has a memory limit, but maxmemory is not set");
     let detail = phrase!(
-        "The kernel kills the server at {0}. Set maxmemory below that, in bytes or as a percentage.",
+        "The server refuses writes at {0}, and evicts nothing. Set maxmemory below that, in bytes or as a percentage.",
         size(limit)
     );
     Some(Advice::new(Look, title, detail, "overview".into()))
@@ -69,17 +112,9 @@ pub(super) fn overhead(evidence: &Evidence<'_>) -> Option<Advice> {
         return None;
     }
 
-    let replies = report.number(Field::PENDING_OUTPUT_BYTES);
-    let tracking = report.number(Field::TRACKING_TABLE_BYTES);
-    let detail = if replies.max(tracking) < bytes / 4.0 {
-        phrase!("Look for a slow snapshot, a replica that lags, or many connections.")
-    } else if replies >= tracking {
-        phrase!(
-            "Clients read their replies too slowly. CLIENT LIST shows them by omem, and maxmemory-clients limits them."
-        )
-    } else {
-        phrase!("The table of CLIENT TRACKING is large. Lower tracking-table-max-keys.")
-    };
+    let others = holders(evidence).filter(|(name, _)| *name != holder::Data::ROW.name);
+    let (name, most) = others.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default();
+    let detail = largest_holder(name, most);
 
     let title = phrase!("{0} are in use that eviction cannot free", size(bytes));
     Some(Advice::new(if bytes >= limit { Action } else { Look }, title, detail, "nodes".into()))

@@ -148,6 +148,9 @@ impl Scrape {
             )
         });
 
+        const HOLDERS: &[Metric<Part>] = &[metric(Part::BYTES, "ochre_memory_holder_bytes")];
+        self.table(report, Table::HOLDER, HOLDERS, |name, _| labels([("holder", name)]));
+
         const LOOPS: &[Metric<Part>] = &[
             metric(Part::BUSY_USEC, "ochre_loop_busy_seconds_total").times(1e-6),
             metric(Part::COMMAND_USEC, "ochre_loop_command_seconds_total").times(1e-6),

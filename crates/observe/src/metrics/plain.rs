@@ -58,6 +58,7 @@ pub(super) const PLAIN: &[Metric<Field>] = &[
     metric(Field::MEM_AOF_BUFFER, "redis_mem_aof_buffer_bytes"),
     metric(Field::MEM_REPLICATION_BACKLOG, "redis_mem_replication_backlog_bytes"),
     metric(Field::MEM_NOT_COUNTED_FOR_EVICT, "redis_mem_not_counted_for_eviction_bytes"),
+    metric(Field::MEM_AVAILABLE, "ochre_memory_available_bytes"),
     metric(Field::MEM_TOTAL_REPLICATION_BUFFERS, "redis_mem_total_replication_buffers_bytes"),
     metric(Field::LAZYFREE_PENDING_OBJECTS, "redis_lazyfree_pending_objects"),
     metric(Field::LAZYFREED_OBJECTS, "redis_lazyfreed_objects"),

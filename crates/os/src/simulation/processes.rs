@@ -68,13 +68,20 @@ pub(super) struct Processes {
     all: Vec<Process>,
     /// The milliseconds by which a host's wall clock is ahead.
     clock_errors: BTreeMap<IpAddr, i64>,
+    /// The bytes of memory of each host that has not the usual amount.
+    memories: BTreeMap<IpAddr, usize>,
     reader: Reader,
 }
 
 impl Processes {
     pub(super) fn of_caller() -> Self {
         let all = vec![Process::new(Ipv4Addr::LOCALHOST.into())];
-        Self { all, clock_errors: BTreeMap::new(), reader: &|_, text| print!("{text}") }
+        Self {
+            all,
+            clock_errors: BTreeMap::new(),
+            memories: BTreeMap::new(),
+            reader: &|_, text| print!("{text}"),
+        }
     }
 
     /// Whether a thread that is due may run. If its process is stopped, the thread is deferred.
@@ -111,6 +118,19 @@ impl Kernel {
 }
 
 impl Simulation {
+    /// Gives a host so many bytes of memory. Nothing stops a process that takes more.
+    pub fn set_memory(self, host: IpAddr, bytes: usize) {
+        self.kernel().processes.memories.insert(host, bytes);
+    }
+
+    /// The memory of the calling process's host, in bytes.
+    pub fn memory(self) -> usize {
+        const USUAL: usize = 1 << 31;
+        let mut kernel = self.kernel();
+        let host = kernel.process().host;
+        kernel.processes.memories.get(&host).copied().unwrap_or(USUAL)
+    }
+
     /// Starts a process on a host, and powers the host on. `main` returns the exit code.
     pub fn start_process(
         self,

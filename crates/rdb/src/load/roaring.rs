@@ -18,7 +18,8 @@
 use std::io::Read;
 use std::ops::RangeInclusive;
 
-use ochre_base::{pool, token};
+use ochre_base::ledger::{self, holder};
+use ochre_base::token;
 
 use super::Input;
 use crate::error::{LoadError, Result};
@@ -59,12 +60,12 @@ fn allocate(len: u64) -> Result<Vec<u8>> {
     let bytes =
         usize::try_from(len).ok().filter(|_| len <= STRING_MAX).ok_or(LoadError::TooLong(len))?;
     // RESTORE has a budget. A file has only the memory that is left.
-    let fits = if token::is_stoppable() {
-        token::reserve(bytes).is_ok()
+    let room = if token::is_stoppable() {
+        token::reserve(bytes).ok().map(|()| None)
     } else {
-        bytes <= pool::step() || bytes <= pool::spare(bytes)
+        ledger::take::<holder::Stream>(bytes).ok().map(Some)
     };
-    if fits { Ok(vec![0; bytes]) } else { Err(LoadError::BitmapTooLarge(len)) }
+    room.map(|_room| vec![0; bytes]).ok_or(LoadError::BitmapTooLarge(len))
 }
 
 /// The entry of one container in the header of a bitmap.

@@ -6,7 +6,7 @@
 //! must leave its cleaning up to destructors.
 //!
 //! **Memory.** The interpreter allocates through Rust's allocator, and is refused beyond its limit or
-//! the process's memory pool.
+//! the ledger of memory.
 //!
 //! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern.
 //! The one here counts, and asks the interpreter's watch only after [`WINDOW`] steps.
@@ -23,8 +23,8 @@ use std::ptr;
 use std::rc::Rc;
 
 use mlua_sys::{self as ffi, lua_State};
+use ochre_base::memory;
 use ochre_base::token::{self, Phase};
-use ochre_base::{memory, pool};
 
 pub(crate) use self::stack::{Adapter, Args, Frame, Next, Stack, Table, Value};
 
@@ -68,8 +68,7 @@ impl Heap {
             return false;
         }
 
-        pool::note_allocation(size);
-        limit == usize::MAX || token::pool_has_room(size)
+        limit == usize::MAX || token::is_covered(size)
     }
 }
 
@@ -256,7 +255,7 @@ unsafe extern "C" fn allocate(
     }
     let Ok(layout) = Layout::from_size_align(size, ALIGN) else { return ptr::null_mut() };
 
-    // Luau asks before each growth, so the pool need not keep room for the next one.
+    // Luau asks before each growth, so the ledger need not keep room for the next one.
     let largest_growth = memory::largest_growth();
     // SAFETY: a block was allocated with the old layout. No allocation has the size 0.
     let new = unsafe {
@@ -291,6 +290,7 @@ unsafe extern "C-unwind" fn interrupt(state: *mut lua_State, collecting: c_int) 
     if steps < WINDOW || collecting >= 0 {
         return;
     }
+    token::show_life();
     // SAFETY: outside the collector, an interrupt may push values and raise an error.
     let mut stack = unsafe { Stack::of_call(state) };
     if let Some(text) = stack.must_stop() {

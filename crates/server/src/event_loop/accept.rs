@@ -242,7 +242,7 @@ impl EventLoop {
         }
 
         let info = Arc::new(self.client_info(&socket, &origin, is_local));
-        if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
+        if !self.add_client(&info) {
             plant!(NoReserve, return self.reject(&mut socket, TOO_MANY));
             // A group serves nobody unless its members and sentinels can connect.
             if !self.engine.group.is_on() || info.has_flag(FLAG_PRIMARY_PORT) {
@@ -282,6 +282,17 @@ impl EventLoop {
                 Phase::Handshake { until_ms: self.worker.now.steady_ms + HANDSHAKE_MS };
         }
         Ok(connection)
+    }
+
+    /// Lists a client within `maxclients`, if need be in the place of one that has hung up.
+    fn add_client(&self, info: &Arc<ClientInfo>) -> bool {
+        let clients = &self.engine.clients;
+        if clients.add(Arc::clone(info), self.worker.runtime.settings.maxclients as usize) {
+            return true;
+        }
+        let Some(departed) = clients.replace_departed(info) else { return false };
+        self.engine.send_to(&departed.recipient, Message::Kill { client: departed.id });
+        true
     }
 
     /// The description of a new client, as CLIENT LIST shows it.

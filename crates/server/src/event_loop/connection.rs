@@ -1,29 +1,29 @@
 //! One client's connection in its loop: socket, unread bytes, session, pending output.
 //!
 //! Each iteration reads at most [`READS_MAX`] blocks per connection, and runs them in windows of
-//! [`WINDOW`] bytes. Both buffers draw on the memory pool ([`ochre_base::pool`]):
+//! [`WINDOW`] bytes. Both buffers are holders in the ledger of memory ([`ochre_base::ledger`]):
 //!
 //! - **Output.** After [`WRITE_AT`] bytes of replies the pipeline is interrupted, and they are sent. If
 //!   the socket does not take them, the turn ends with a *backlog* of commands, so that the limits of
-//!   all clients are checked ([`super::limits`]). While memory is short, a backlog waits until the
+//!   all clients are checked ([`super::limits`]). While memory is tight, a backlog is *held back* until the
 //!   client has read its replies. The socket is still read, because many clients send a whole pipeline
 //!   before they read.
-//! - **Input.** Eviction makes room for a large command as it arrives ([`Incoming`]). If the pool
-//!   has no room for its buffer, the connection is *starved*: it is not read until there is room, and is
-//!   closed after [`STARVED_MAX_MS`]. It also waits, without a limit, while another loop has yet to deliver
-//!   more pushes than the pool has room for. While memory is short, reads are small and so is a "large"
-//!   argument ([`SHORT_READ`]), because hundreds of connections can fill a container with medium ones.
+//! - **Input.** Eviction makes room for a large command as it arrives. Without room for its buffer, the
+//!   connection is *starved*: it is not read until there is room, or until its claim is refused. It also waits,
+//!   without a limit, while another loop has yet to deliver many pushes. While memory is tight, reads are small
+//!   and so is a "large" argument ([`SHORT_READ`]), because hundreds of connections can fill a container with medium ones.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadySecond, SteadyTime, Ticks};
-use ochre_base::memory::{self, Incoming, Uncounted, occupied};
-use ochre_base::pool;
+use ochre_base::ledger::{self, Claim, Held, Response, Room, holder};
+use ochre_base::memory::occupied;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::eviction::make_room_between_commands;
 use ochre_engine::request::batch::{Processed, process};
+use ochre_engine::request::room::{self, Shortage, Want};
 use ochre_engine::session::{FeedSource, Session, Wait};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox;
@@ -34,8 +34,8 @@ use ochre_net::input::{Got, Input, LARGE, SCRATCH};
 use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
+use crate::event_loop::ThreadResources;
 use crate::event_loop::relay::Relay;
-use crate::event_loop::{Shared, ThreadResources};
 use crate::persist::aof::FlushAttempted;
 
 /// Slices per vectored write.
@@ -46,12 +46,12 @@ const READS_MAX: usize = 4;
 const WINDOW: usize = 4 * 1024;
 /// Largest read that is assumed to hold one small command.
 const SMALL: usize = 256;
-/// While memory is short: the most bytes of a read, and the length from which an argument is large.
+/// While memory is tight: the most bytes of a read, and the length from which an argument is large.
 pub(super) const SHORT_READ: usize = 4 * 1024;
 /// Bytes of new output that trigger a write before the end of the iteration.
 const WRITE_AT: usize = 256 * 1024;
-/// The longest wait for the memory of a command that is on its way, in milliseconds.
-const STARVED_MAX_MS: i64 = 5000;
+/// A batch needs so many times the parser's memory for the arguments and the hashed keys of a command.
+const OPERANDS_FACTOR: usize = 7;
 /// Query buffer limit of an unauthenticated client, as in Redis.
 const UNAUTHENTICATED_MAX: u64 = 1 << 20;
 /// Per-client overhead in the event loop's and the server's lists, in bytes.
@@ -65,22 +65,12 @@ pub(crate) struct Connection {
     pub(crate) output: Output,
     input: Input,
     parser: Parser,
-    /// The connection is in the event loop's list of pending writes.
-    pub(crate) dirty: bool,
-    /// The socket is full; wait for a writable event.
-    pub(crate) stuck: bool,
-    /// The pipeline was interrupted for its output, so the input may have complete commands.
-    pub(crate) has_backlog: bool,
-    /// Set while the pool has no room for the next read.
-    starvation: Option<Starvation>,
-    /// The last turn was left out, because the pool has no room for the pushes in the mailboxes.
-    awaits_delivery: bool,
+    pub(crate) reading: Reading,
+    pub(crate) writing: Writing,
+    /// Set while there is no room for the next read.
+    claim: Option<Claim>,
     /// Result of a read-ahead. The bytes are in `input`.
     ahead: Option<io::Result<Got>>,
-    /// The last read looked like a single small command.
-    sends_small: bool,
-    /// The socket was not drained, so it may hold bytes that trigger no further event.
-    pub(crate) unread: bool,
     /// The connection is in the event loop's list of paused clients.
     pub(crate) is_listed_as_paused: bool,
     /// The steady time since which every turn has ended in a wait. A retry does not reset it.
@@ -89,21 +79,46 @@ pub(crate) struct Connection {
     pub(crate) is_listed_as_held: bool,
     /// The peer has closed its side; read the socket to EOF.
     pub(crate) hung_up: bool,
-    /// A write has failed. The connection is closed once its input has run.
-    pub(crate) cannot_write: bool,
     pub(crate) phase: Phase,
     /// Steady second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<SteadySecond>,
     /// The time until which the balancer leaves it with the other clients of its hot key.
     pub(crate) stays_until_ns: Ticks,
-    /// Bytes of buffered input that have run since the event loop last looked.
-    pub(crate) consumed: usize,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
-    /// The buffers, which eviction cannot free.
-    uncounted: Uncounted,
-    /// The part of the input and of a transaction's queue that eviction makes room for.
-    incoming: Incoming,
+    held_input: Held<holder::Input>,
+    held_large_input: Held<holder::LargeInput>,
+    held_output: Held<holder::Output>,
+}
+
+/// The state of a connection's input between two turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reading {
+    /// The socket is empty, and an event will signal more.
+    Drained,
+    /// Like `Drained`, after a read that looked like a single small command.
+    DrainedAfterOne,
+    /// The socket may hold bytes that trigger no further event.
+    Unread,
+    /// The socket is not read until there is memory. No event ends that wait.
+    Starved,
+    /// The pipeline was interrupted for its output, so the input may have complete commands.
+    Backlog,
+    /// There is a backlog, and nothing more to read. It waits until the output has left, or memory is free.
+    HeldBack,
+}
+
+/// The state of a connection's output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writing {
+    /// The socket has taken all that could be sent.
+    Idle,
+    /// The connection is in the event loop's list of pending writes.
+    Listed,
+    /// The socket is full, and an event will signal room.
+    Stuck,
+    /// A write has failed. The connection is closed once its input has run.
+    Broken,
 }
 
 /// The phase of a connection, which decides how the event loop treats its input.
@@ -117,15 +132,6 @@ pub(crate) enum Phase {
     Waiting { until_ms: SteadyTime },
     /// The input is passed on to the primary.
     Relayed(Box<Relay>),
-}
-
-/// A connection's wait for the memory of its input.
-#[derive(Debug)]
-struct Starvation {
-    /// The start of the wait.
-    since_ms: SteadyTime,
-    /// The size of the buffer that it waits for.
-    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -155,6 +161,12 @@ pub(crate) struct Traffic {
     pub(crate) net_out: u64,
 }
 
+/// Whether connections must hold as little memory as they can.
+#[inline]
+fn is_tight() -> bool {
+    ledger::calls_for(Response::StopReading)
+}
+
 impl Connection {
     pub(crate) fn new(socket: Socket, mut session: Box<Session>) -> Self {
         session.peer = Some(Arc::new(Probe(socket.hang_up_probe())));
@@ -164,26 +176,21 @@ impl Connection {
             output: Output::default(),
             input: Input::default(),
             parser: Parser::new(),
-            has_backlog: false,
-            starvation: None,
-            awaits_delivery: false,
+            reading: Reading::Drained,
+            writing: Writing::Idle,
+            claim: None,
             ahead: None,
-            sends_small: false,
-            dirty: false,
-            stuck: false,
-            unread: false,
             is_listed_as_paused: false,
             delayed_since_ms: None,
             is_listed_as_held: false,
             hung_up: false,
-            cannot_write: false,
             phase: Phase::Commands,
             over_soft_since: None,
             stays_until_ns: Ticks::ZERO,
-            consumed: 0,
             counted: 0,
-            uncounted: Uncounted::default(),
-            incoming: Incoming::default(),
+            held_input: Held::default(),
+            held_large_input: Held::default(),
+            held_output: Held::default(),
         }
     }
 
@@ -199,9 +206,49 @@ impl Connection {
 
     /// Takes note that the connection is in none of its event loop's lists.
     pub(crate) fn unlist(&mut self) {
-        self.dirty = false;
+        if self.writing == Writing::Listed {
+            self.writing = Writing::Idle;
+        }
         self.is_listed_as_paused = false;
         self.is_listed_as_held = false;
+    }
+
+    /// Whether the socket is full.
+    #[inline]
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.writing == Writing::Stuck
+    }
+
+    /// Returns whether new output must enter the list of pending writes, and takes note of that.
+    #[inline]
+    pub(crate) fn list_output(&mut self) -> bool {
+        match self.writing {
+            Writing::Idle => self.writing = Writing::Listed,
+            Writing::Listed | Writing::Stuck => return false,
+            Writing::Broken => {}
+        }
+        true
+    }
+
+    /// Whether the connection has input that no event will announce.
+    #[inline]
+    pub(crate) fn needs_turn(&self) -> bool {
+        matches!(self.reading, Reading::Unread | Reading::Backlog)
+    }
+
+    fn has_backlog(&self) -> bool {
+        matches!(self.reading, Reading::Backlog | Reading::HeldBack)
+    }
+
+    /// Ends a turn in `state`, unless a backlog remains.
+    #[inline]
+    fn end_turn(&mut self, state: Reading) -> io::Result<Next> {
+        self.reading = match state {
+            _ if !self.has_backlog() => state,
+            Reading::Unread => Reading::Backlog,
+            _ => Reading::HeldBack,
+        };
+        Ok(Next::Stay)
     }
 
     /// Reads early if the client sends one small command at a time. Returns the bytes read.
@@ -213,10 +260,9 @@ impl Connection {
             && !self.hung_up;
         let is_idle = self.ahead.is_none()
             && self.input.is_empty()
-            && !self.has_backlog
             && !session.is_waiting()
             && !session.close_after_reply;
-        if !is_ordinary || !is_idle || !self.sends_small {
+        if !is_ordinary || !is_idle || self.reading != Reading::DrainedAfterOne {
             return None;
         }
         let mut got = self.input.read(&mut self.socket, scratch);
@@ -232,7 +278,7 @@ impl Connection {
     /// Reads available input and runs its commands. The output is written later.
     pub(crate) fn on_readable(&mut self, resources: &mut ThreadResources<'_>) -> io::Result<Next> {
         let mut scratch = std::mem::take(resources.scratch);
-        let len = if resources.shared.is_short_of_memory() { SHORT_READ } else { SCRATCH };
+        let len = if is_tight() { SHORT_READ } else { SCRATCH };
         let next = self.read_and_run(resources, &mut scratch.get()[..len]);
         *resources.scratch = scratch;
         next.inspect_err(|error| {
@@ -246,26 +292,23 @@ impl Connection {
         resources: &mut ThreadResources<'_>,
         scratch: &mut [u8],
     ) -> io::Result<Next> {
-        self.awaits_delivery = mailbox::is_backed_up() && !self.session.is_waiting();
-        self.unread = self.awaits_delivery;
-        if self.awaits_delivery {
-            return Ok(Next::Stay);
+        if mailbox::is_backed_up() && !self.session.is_waiting() {
+            return self.end_turn(Reading::Starved);
         }
-
-        if self.has_backlog && !self.must_wait_for_reader(resources.shared) {
+        if self.has_backlog() && !self.must_wait_for_reader() && !self.session.is_waiting() {
             self.run_pending(resources);
-            self.unread = true;
-            return Ok(Next::Stay);
+            return self.end_turn(Reading::Unread);
         }
 
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
-            let is_stopped = self.session.is_waiting() || self.session.close_after_reply;
-            if is_stopped || (ahead.is_none() && !self.reserve_input(resources)) {
-                // Leave the bytes in the socket, so that a blocked client's query buffer does not
-                // grow.
-                self.unread = true;
-                return Ok(Next::Stay);
+            // The bytes stay in the socket, so that a blocked client's query buffer does not grow.
+            if self.session.is_waiting() || self.session.close_after_reply {
+                return self.end_turn(Reading::Unread);
+            }
+            let room = if ahead.is_none() { self.reserve_input(resources) } else { None };
+            if ahead.is_none() && room.is_none() {
+                return self.end_turn(Reading::Starved);
             }
 
             let was_empty = self.input.is_empty();
@@ -273,19 +316,17 @@ impl Connection {
                 Some(got) => got,
                 None => self.input.read(&mut self.socket, scratch),
             };
-            if self.has_backlog && matches!(got, Err(_) | Ok(Got::Closed)) {
+            drop(room);
+            if self.has_backlog() && matches!(got, Err(_) | Ok(Got::Closed)) {
                 self.stop_writing();
                 return Ok(Next::Stay);
             }
             let (bytes, asked, in_scratch) = match got? {
-                Got::Nothing => {
-                    self.unread = self.socket.may_hold_more(0, scratch.len());
-                    return Ok(if self.cannot_write && !self.unread {
-                        Next::Close
-                    } else {
-                        Next::Stay
-                    });
+                Got::Nothing if self.socket.may_hold_more(0, scratch.len()) => {
+                    return self.end_turn(Reading::Unread);
                 }
+                Got::Nothing if self.writing == Writing::Broken => return Ok(Next::Close),
+                Got::Nothing => return self.end_turn(Reading::Drained),
                 Got::Closed => {
                     self.hung_up = true;
                     return Ok(Next::Close);
@@ -294,7 +335,6 @@ impl Connection {
             };
 
             let ThreadResources { engine, worker, traffic, .. } = resources;
-            self.sends_small = bytes <= SMALL;
             traffic.reads += 1;
             traffic.net_in += bytes as u64;
             let info = &self.session.info;
@@ -319,97 +359,87 @@ impl Connection {
             if self.over_query_limit(engine, worker, 0) {
                 return Ok(Next::Close);
             }
-            if self.input.has_large_argument()
-                && resources.shared.is_short_of_memory()
-                && !self.session.is_waiting()
-            {
-                // Left to the next command, eviction can come so late that clients are closed instead.
-                self.evict_for_input(self.input.len() + self.input.spare_capacity(), resources);
+            if self.input.has_large_argument() && is_tight() && !self.session.is_waiting() {
+                self.evict_for_input(resources);
             }
 
-            if self.has_backlog {
+            if self.has_backlog() {
                 // The next turn goes on with the backlog, or with the socket if the backlog waits.
                 break;
             }
             if !self.socket.may_hold_more(bytes, asked) && !self.hung_up {
-                // The socket is drained, and an event will signal more.
-                return Ok(Next::Stay);
+                return self.end_turn(if bytes <= SMALL {
+                    Reading::DrainedAfterOne
+                } else {
+                    Reading::Drained
+                });
             }
         }
-
-        self.unread = true;
-        Ok(Next::Stay)
+        self.end_turn(Reading::Unread)
     }
 
     /// Whether the backlog must wait until the client has read its replies.
-    fn must_wait_for_reader(&self, shared: &Shared) -> bool {
-        !self.output.is_empty() && shared.is_short_of_memory()
-    }
-
-    /// Whether the connection waits for memory before it reads. No event ends that wait.
-    pub(crate) fn is_starved(&self) -> bool {
-        self.starvation.is_some() || self.awaits_delivery
+    fn must_wait_for_reader(&self) -> bool {
+        !self.output.is_empty() && is_tight()
     }
 
     /// The reason why the server keeps this client waiting, if it does.
     #[inline]
     pub(crate) fn wait_reason(&self) -> Option<&'static Reason> {
-        match &self.session.wait {
-            Some(wait) => wait.reason(),
-            None => self.is_starved().then_some(&wait::MEMORY),
+        match (&self.session.wait, self.reading) {
+            (Some(wait), _) => wait.reason(),
+            (None, Reading::HeldBack) if !self.output.is_empty() => Some(&wait::UNREAD_OUTPUT),
+            (None, Reading::Starved | Reading::HeldBack) => Some(&wait::MEMORY),
+            (None, _) => None,
         }
     }
 
-    /// Returns whether the pool has room for the next read. Otherwise the connection is starved, or closing.
+    /// Takes the room for the next read. Without it the connection is starved, or closing.
     #[inline]
-    fn reserve_input(&mut self, resources: &mut ThreadResources<'_>) -> bool {
-        let bytes = self.input.growth();
-        if pool::allocate_buffer(bytes, || self.input.prepare_large_argument()) {
-            self.starvation = None;
-            return true;
+    fn reserve_input(&mut self, resources: &mut ThreadResources<'_>) -> Option<Room> {
+        // The command may be complete after this read.
+        let bytes = self.input.growth() + OPERANDS_FACTOR * self.parser.memory_bytes();
+        let want = Want { bytes, later: 0, own: self.input.len() };
+        match room::for_input(resources.engine, resources.worker, &mut self.claim, want) {
+            Ok(room) => {
+                self.input.prepare_large_argument();
+                Some(room)
+            }
+            Err(Shortage::Wait) => None,
+            Err(Shortage::Refused) => {
+                self.refuse_input(bytes, resources);
+                None
+            }
         }
-        self.starve(bytes, resources);
-        false
     }
 
-    /// Begins or continues the wait for `bytes`, or gives it up.
     #[cold]
-    fn starve(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
-        let now_ms = resources.worker.now.steady_ms;
-
-        // No key is evicted for a buffer that would not fit into an empty server either.
-        if self.starvation.is_none() && bytes <= pool::spare(0).saturating_add(memory::used()) {
-            self.starvation = Some(Starvation { since_ms: now_ms, bytes });
-        }
-        if self.starvation.as_ref().is_some_and(|it| now_ms - it.since_ms < STARVED_MAX_MS) {
-            // The other connections of this iteration need the room too.
-            return self.evict_for_input(bytes, resources);
-        }
-
+    fn refuse_input(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
         resources.engine.stats(resources.worker.index).query_limit_disconnections += 1;
         crate::process::log::warning(&format!(
             "Closing client {}: its command needs {bytes} bytes more than the server has left.",
             crate::event_loop::shown(&self.session.info)
         ));
-        self.starvation = None;
         self.input = Input::default();
         self.output.buffer().extend_from_slice(b"-ERR not enough memory for the command\r\n");
         self.session.close_after_reply = true;
     }
 
-    /// Evicts keys to make room for the command on its way in, whose buffer has or needs `bytes`.
+    /// Evicts keys for the large command on its way in. Left to the next command, that can come so late that
+    /// clients are closed instead.
     #[cold]
-    fn evict_for_input(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
+    fn evict_for_input(&mut self, resources: &mut ThreadResources<'_>) {
         self.memory();
-        // If the keys are in use, the next attempt or the next command evicts them.
-        let _ = make_room_between_commands(resources.engine, resources.worker, bytes);
+        let bytes = self.held_large_input.bytes();
+        // If the keys are in use, the next read or the next command evicts them.
+        let _is_retried = make_room_between_commands(resources.engine, resources.worker, bytes);
     }
 
     fn run_slice(&mut self, resources: &mut ThreadResources<'_>, bytes: &mut [u8]) {
         let (consumed, wanted) = self.run_windows(resources, bytes);
         if consumed < bytes.len() {
             self.input.keep_slice(&bytes[consumed..], wanted);
-            self.expect_large_argument(resources.shared);
+            self.expect_large_argument();
         }
         self.publish_sizes();
     }
@@ -417,7 +447,7 @@ impl Connection {
     /// Runs buffered commands after more input arrives or the client is unblocked.
     pub(crate) fn run_pending(&mut self, resources: &mut ThreadResources<'_>) {
         // These commands free input, and one of them may begin a wait of its own.
-        self.starvation = None;
+        self.claim = None;
 
         let len = self.input.len();
         let mut bytes = self.input.take();
@@ -429,20 +459,19 @@ impl Connection {
         let (consumed, wanted) = self.run_windows(resources, &mut bytes);
         resources.worker.work.large_argument = None;
         self.input.keep(bytes, consumed, wanted);
-        self.consumed += len.saturating_sub(self.input.len());
-        self.expect_large_argument(resources.shared);
+        self.expect_large_argument();
         self.publish_sizes();
     }
 
     /// Gives a large argument that has just been announced a buffer of its own.
-    fn expect_large_argument(&mut self, shared: &Shared) {
+    fn expect_large_argument(&mut self) {
         let was_expected = self.input.has_large_argument();
-        let least_len = if shared.is_short_of_memory() { SHORT_READ } else { LARGE };
+        let least_len = if is_tight() { SHORT_READ } else { LARGE };
         self.input.separate_large_argument(&mut self.parser, least_len);
         let is_new = !was_expected && self.input.has_large_argument();
-        if is_new {
-            // Without room, the next read starves.
-            pool::allocate_buffer(self.input.growth(), || self.input.prepare_large_argument());
+        // Without room, the next read starves.
+        if is_new && let Ok(_room) = ledger::take::<holder::LargeInput>(self.input.growth()) {
+            self.input.prepare_large_argument();
         }
     }
 
@@ -455,7 +484,7 @@ impl Connection {
     ) -> (usize, usize) {
         self.session.info.query_bytes.store(bytes.len() as u64, Ordering::Relaxed);
         let ThreadResources { engine, shared, worker, traffic, .. } = resources;
-        if self.has_backlog && self.must_wait_for_reader(shared) {
+        if self.has_backlog() && self.must_wait_for_reader() {
             return (0, 0);
         }
 
@@ -466,13 +495,15 @@ impl Connection {
 
         // The acknowledgements of a link must not wait for its output.
         let is_link = self.session.replica.is_some() || self.session.import.is_some();
-        let must_stop_early = self.stuck && self.must_wait_for_reader(shared);
+        let must_stop_early = self.is_stuck() && self.must_wait_for_reader();
         self.session.output_mark = match (is_link, must_stop_early) {
             (true, _) => usize::MAX,
             (false, true) => 0,
             (false, false) => self.output.pending() + WRITE_AT,
         };
-        self.has_backlog = false;
+        if self.has_backlog() || self.reading == Reading::Starved {
+            self.reading = Reading::Unread;
+        }
         let mut at = 0;
         let mut window = WINDOW;
 
@@ -508,13 +539,12 @@ impl Connection {
             }
 
             if is_interrupted {
-                if !self.stuck {
+                if !self.is_stuck() {
                     // If the client has gone, the commands that it has sent still run.
                     self.flush(&shared.aof.flush(engine, &worker.runtime.settings), traffic);
                 }
                 if !self.output.is_empty() {
-                    self.has_backlog = true;
-                    self.unread = true;
+                    self.reading = Reading::Backlog;
                     return (at, 0);
                 }
                 self.session.output_mark = WRITE_AT;
@@ -556,13 +586,16 @@ impl Connection {
     /// output leaves the process, and where it is held back.
     pub(crate) fn flush(&mut self, flushed: &FlushAttempted, traffic: &mut Traffic) -> Next {
         self.session.held.release_stored(flushed.progress());
+        if self.writing == Writing::Listed {
+            self.writing = Writing::Idle;
+        }
 
         // An administrative command must not answer before it has taken effect everywhere (G5).
         if matches!(self.session.wait, Some(Wait::Barrier(_))) {
             return Next::Stay;
         }
         // After dropped output, the client must not get later replies.
-        if !self.cannot_write
+        if self.writing != Writing::Broken
             && let Ok(next) = self.write_output(traffic)
         {
             return next;
@@ -579,10 +612,9 @@ impl Connection {
     /// socket is read to its end.
     fn stop_writing(&mut self) {
         self.output = Output::default();
-        self.stuck = false;
-        self.cannot_write = true;
+        self.writing = Writing::Broken;
         self.hung_up = true;
-        self.unread = true;
+        self.reading = if self.has_backlog() { Reading::Backlog } else { Reading::Unread };
     }
 
     fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
@@ -598,7 +630,7 @@ impl Connection {
                 }
             };
             let Some(bytes) = wrote else {
-                self.stuck = true;
+                self.writing = Writing::Stuck;
                 return Ok(Next::Stay);
             };
 
@@ -609,12 +641,9 @@ impl Connection {
             self.session.held.advance(bytes);
         }
 
-        self.stuck = !self.socket.finish_write()?;
-        if !self.output.is_empty() {
-            // The rest waits for the disk, or for a majority of the group.
-            return Ok(Next::Stay);
-        }
-        if self.stuck {
+        self.writing = if self.socket.finish_write()? { Writing::Idle } else { Writing::Stuck };
+        // Any rest of the output waits for the disk, or for a majority of the group.
+        if !self.output.is_empty() || self.is_stuck() {
             return Ok(Next::Stay);
         }
         if self.session.close_after_reply { Ok(Next::Close) } else { Ok(Next::Stay) }
@@ -641,11 +670,10 @@ impl Connection {
 
     /// Whether the connection has unsent output.
     pub(crate) fn has_output(&self) -> bool {
-        !self.output.is_empty() || (self.socket.has_unsent() && !self.cannot_write)
+        !self.output.is_empty() || (self.socket.has_unsent() && self.writing != Writing::Broken)
     }
 
-    /// Heap bytes that the connection and its session hold. Declares them as [`Uncounted`], and a
-    /// large command as [`Incoming`].
+    /// Heap bytes that the connection and its session hold. Declares them to the ledger.
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
         let lists = self.session.memory();
@@ -654,13 +682,11 @@ impl Connection {
         let relay = self.relay().map_or(0, |relay| relay.memory_bytes());
 
         let is_trusted = self.session.authenticated && self.session.import.is_none();
-        let awaited = self.starvation.as_ref().map_or(0, |it| it.bytes);
-        let command = if self.input.has_large_command() { input + awaited } else { 0 };
-        let queue = self.session.multi.as_ref().map(|it| it.bytes).filter(|bytes| *bytes > SCRATCH);
-        self.incoming.set(if is_trusted { command + queue.unwrap_or(0) } else { 0 });
-
+        let large = if is_trusted && self.input.has_large_command() { occupied(input) } else { 0 };
+        self.held_large_input.set(large);
+        self.held_input.set(occupied(input) - large + ranges);
         // The large strings in the output are shared with the keys.
-        self.uncounted.set(occupied(input) + self.output.allocated() + ranges + relay);
+        self.held_output.set(self.output.allocated() + relay);
         let fixed =
             size_of::<Self>() + size_of::<Session>() + size_of::<ClientInfo>() + LIST_OVERHEAD;
         let buffers = input + ranges + self.output.memory_bytes() + relay;

@@ -1,4 +1,4 @@
-//! Active defragmentation: when it runs, and how much time it takes. See `docs/memory.md`.
+//! Active defragmentation: when it runs, and how much time it takes. See `docs/footprint.md`.
 //!
 //! Loop 0 runs the task between iterations. The task surveys the shards about once a second and
 //! adds up the waste: free space in their arenas, a sample of the spare capacity in large values,
@@ -7,7 +7,8 @@
 //!
 //! With `maxmemory`, resident memory has a bound too. Above it, free pages are returned at once, and
 //! a pass runs with [`URGENT_PERCENT`] of the time. If resident memory grows all the same, every event
-//! loop gives the pass that share. This back-pressure keeps writers from outrunning it.
+//! loop gives the pass that share. This back-pressure keeps writers from outrunning it. A pass is
+//! also urgent while a request waits for memory.
 //!
 //! Invariants: the task holds one shard lock at a time, for one step, and never waits for a lock.
 //! All its state is here, so a pass can be abandoned at any point.
@@ -18,8 +19,8 @@
 use std::time::Duration;
 
 use ochre_base::clock::Ticks;
-use ochre_base::memory;
 use ochre_base::pacer::{Pace, Pacer};
+use ochre_base::{ledger, memory};
 use ochre_config::defrag::DefragSettings;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -200,6 +201,13 @@ impl Defragmenter {
         }
     }
 
+    /// Runs an urgent pass, because a request waits for the pages of deleted or evicted keys.
+    pub(crate) fn hurry(&mut self, now_ns: Ticks) {
+        if self.slabs.is_some() {
+            self.pass.get_or_insert(Pass { began_ns: now_ns, ..Pass::default() }).is_urgent = true;
+        }
+    }
+
     /// Time of the next step of a pass; `None` if no pass is running. The survey needs no wake-up.
     pub(crate) fn step_due_ns(&self) -> Option<Ticks> {
         self.pass.as_ref().map(|_| self.pacer.resumes_ns())
@@ -277,7 +285,10 @@ impl Defragmenter {
         stats.defrag.current_ms = (now_ns - pass.began_ns) / 1_000_000;
         drop(stats);
         match outcome {
-            Some(Defragged::Done) => self.end_pass(engine, now_ns),
+            Some(Defragged::Done) => {
+                self.end_pass(engine, now_ns);
+                ledger::note_pass();
+            }
             Some(Defragged::Paused) => {}
             Some(Defragged::Blocked) => self.pacer.resume_at(now_ns + IDLE_NS),
             None => self.pacer.resume_at(self.pacer.resumes_ns().max(now_ns + STEP_NS)),

@@ -13,6 +13,7 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::wait::Wakeup;
 
 use super::EventLoop;
+use super::connection::Writing;
 use crate::persist::aof::FlushAttempted;
 use crate::process::log;
 
@@ -91,7 +92,7 @@ impl EventLoop {
         if let Some(connection) = self.io.connections.here(index)
             && connection.session.uses_primary_port()
             && connection.hung_up
-            && !connection.cannot_write
+            && connection.writing != Writing::Broken
             && !connection.session.info.is_killed.load(Relaxed)
         {
             return self.dismiss(index);
@@ -100,7 +101,7 @@ impl EventLoop {
         if let Some(connection) = self.io.connections.here(index)
             && connection.is_listed_as_held
             && connection.session.held.is_active()
-            && !connection.stuck
+            && !connection.is_stuck()
         {
             // Nobody may pop an element for a client that has hung up.
             connection.session.info.claim_wait();

@@ -4,11 +4,8 @@
 //! the sum of its own. About every 100 ms, and as soon as its own sum has grown, a loop adds up the sums
 //! of all. That also happens between two turns, so one iteration cannot exceed a limit by much.
 //!
-//! | if the clients hold | then |
-//! |---|---|
-//! | more than `maxmemory-clients` | The largest are closed, across all loops, until the rest fits. |
-//! | more than the memory pool has left | Memory is *short*: empty buffers are freed, input is read in small pieces, and clients that do not read get no further replies ([`super::connection`]). |
-//! | the pool's reserve | The largest are closed, because otherwise the kernel would kill the server. |
+//! The largest clients are closed, across all loops, while they hold more than `maxmemory-clients`, or while the
+//! ledger calls for [`Response::Close`]. [`super::connection`] has the milder responses.
 //!
 //! Clients with NO-EVICT are never closed.
 //!
@@ -22,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadySecond, SteadyTime};
-use ochre_base::pool;
+use ochre_base::ledger::{self, Response, holder};
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
 use ochre_engine::state::clients::{
@@ -94,9 +91,15 @@ fn is_link(info: &ClientInfo) -> bool {
 }
 
 impl Shared {
-    /// Whether the clients hold more memory than the pool has left.
-    pub(super) fn is_short_of_memory(&self) -> bool {
-        self.is_short_of_memory.load(Ordering::Relaxed)
+    /// The memory of all clients, as their loops have last published it.
+    fn memory_of_clients(&self) -> i64 {
+        self.client_memory.iter().map(|sum| sum.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Whether memory ends, and the replicas that lag hold more of it than the clients do.
+    pub(super) fn must_close_replicas(&self) -> bool {
+        ledger::calls_for(Response::Close)
+            && ledger::bytes::<holder::Log>() as i64 > self.memory_of_clients()
     }
 }
 
@@ -151,24 +154,21 @@ impl EventLoop {
     #[inline]
     pub(super) fn bound_buffers(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
-        let is_short = self.shared.is_short_of_memory();
+        let is_short = ledger::calls_for(Response::Drop);
         if is_short {
             // An empty buffer is small, but those of a thousand connections can fill the container.
             connection.release_buffers();
         }
 
-        // A command may leave copies of its arguments in the shards, such as the keys that it waits for. No
-        // client's total has those, so its input goes on counting as growth until the next check.
-        let consumed = std::mem::take(&mut connection.consumed);
-        self.io.memory.checked_total -= consumed as i64;
-        let input = connection.input_bytes() + consumed;
-        if input <= SHORT_READ && connection.output.pending() <= LARGE_OUTPUT {
+        let is_large =
+            connection.input_bytes() > SHORT_READ || connection.output.pending() > LARGE_OUTPUT;
+        if !is_large && !ledger::calls_for(Response::Close) {
             return;
         }
 
         // A client must not be closed for replies that its socket would take.
         let is_tight = self.worker.runtime.client_memory_max.is_some() || is_short;
-        if is_tight && !connection.stuck {
+        if is_tight && !connection.is_stuck() {
             self.flush(index);
         } else {
             self.count_memory(index);
@@ -178,12 +178,12 @@ impl EventLoop {
 
     /// Publishes this loop's client memory, and checks that of all loops when due.
     pub(super) fn watch_memory(&mut self) {
-        let sums = &self.shared.client_memory;
         let sum = self.io.memory.sum;
-        sums[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
+        self.shared.client_memory[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
 
         let limit = self.worker.runtime.client_memory_max;
-        let step = if limit.is_some() { GROWTH } else { pool::step() as i64 };
+        let must_close = ledger::calls_for(Response::Close);
+        let step = if limit.is_some() || must_close { GROWTH } else { ledger::step() as i64 };
         let now = self.worker.now.steady_ms;
         let watch = &mut self.io.memory;
         watch.checked_total = watch.checked_total.min(sum);
@@ -193,27 +193,20 @@ impl EventLoop {
         watch.checked_total = sum;
         watch.checked_ms = now;
 
-        let mut all: i64 = sums.iter().map(|sum| sum.load(Ordering::Relaxed)).sum();
+        let mut all = self.shared.memory_of_clients();
         if let Some(limit) = limit.filter(|limit| all > *limit) {
             for client in self.evict_clients(all, limit, 0) {
                 log::verbose(&format!("Evicting client: {client}"));
             }
             all -= sum - self.io.memory.sum;
         }
-        // Clients with NO-EVICT may still be above that limit.
-        self.watch_pool(all);
-    }
 
-    /// Compares the memory of `all` clients with what the process has left.
-    fn watch_pool(&mut self, all: i64) {
-        // A measurement costs system calls, and the pool's reserve covers one step.
-        let held = usize::try_from(all).unwrap_or(0);
-        let is_short = held > pool::step() && pool::spare(0) < held;
-        if self.shared.is_short_of_memory() != is_short {
-            self.shared.is_short_of_memory.store(is_short, Ordering::Relaxed);
-        }
-
-        if is_short && let deficit @ 1.. = pool::deficit() {
+        // Clients with NO-EVICT may still be above that limit. Below a step, clients are not the cause.
+        if must_close
+            && all > ledger::step() as i64
+            && !self.shared.must_close_replicas()
+            && let deficit @ 1.. = ledger::deficit()
+        {
             for client in self.evict_clients(all, all - deficit as i64, WORTH_CLOSING) {
                 log::warning(&format!("Closing client {client}: the server has no memory left."));
             }
@@ -309,15 +302,10 @@ impl EventLoop {
                 continue;
             }
 
-            // The shortage that a backlog waits for may have ended.
-            if connection.has_backlog && !connection.unread {
-                connection.unread = true;
-                self.io.unread.push(index);
-            }
             if idle >= IDLE_S {
                 connection.release_buffers();
             }
-            if connection.stuck && self.is_over_output_limit(index) {
+            if connection.is_stuck() && self.is_over_output_limit(index) {
                 self.close(index);
                 continue;
             }

@@ -19,7 +19,7 @@ use ochre_engine::state::mailbox::{self, Migrant};
 use ochre_os::poll::Token;
 
 use super::EventLoop;
-use super::connection::Connection;
+use super::connection::{Connection, Reading};
 use super::primary_port::PRIMARY_SIDE;
 use crate::process::{log, reason};
 
@@ -65,7 +65,9 @@ impl EventLoop {
         };
         connection.unlist();
         // TLS may have buffered a part of the handshake, for which no event comes.
-        connection.unread |= connection.handshake_until().is_some();
+        if connection.handshake_until().is_some() {
+            connection.reading = Reading::Unread;
+        }
 
         let client = connection.session.id();
         self.catch_up(&connection.session);

@@ -43,7 +43,7 @@ mod waiting;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ use ochre_os::thread;
 use ochre_resp::request::ArgRange;
 
 use self::connections::{Connections, Presence};
-use crate::event_loop::connection::{Connection, Next, Phase, Traffic};
+use crate::event_loop::connection::{Connection, Next, Phase, Reading, Traffic, Writing};
 use crate::event_loop::primary_port::PRIMARY_SIDE;
 use crate::event_loop::schedule::{ParkedTasks, Schedule};
 use crate::link::Services;
@@ -116,8 +116,6 @@ pub(crate) struct Shared {
     pub(crate) balancer: Mutex<Balancer>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
-    /// The clients hold more memory than the pool has left: see [`limits`].
-    pub(crate) is_short_of_memory: AtomicBool,
     /// Path of the Unix socket, reported as the address of its clients.
     pub(crate) unix_path: String,
     /// The thread pool of the event loops.
@@ -567,7 +565,7 @@ impl EventLoop {
             Phase::Waiting { .. } => false,
             Phase::Relayed(relay) => {
                 relay.requests.note_readable(connection.hung_up);
-                connection.unread = false;
+                connection.reading = Reading::Drained;
                 self.turn_relay(index);
                 false
             }
@@ -586,10 +584,7 @@ impl EventLoop {
         let client = connection.session.id();
 
         match &connection.session.wait {
-            None if connection.unread
-                && !connection.session.close_after_reply
-                && !connection.is_starved() =>
-            {
+            None if connection.needs_turn() && !connection.session.close_after_reply => {
                 self.io.unread.push(index);
             }
             Some(Wait::Blocked(it)) if connection.hung_up && !it.is_running => close = true,
@@ -597,6 +592,9 @@ impl EventLoop {
                 if let Some(deadline) = blocked.deadline {
                     self.io.timers.insert((deadline, client));
                 }
+            }
+            Some(Wait::Postponed(_) | Wait::Barrier(_)) if connection.hung_up => {
+                self.engine.clients.note_departure(client);
             }
             None | Some(Wait::Postponed(_) | Wait::Barrier(_)) => {}
         }
@@ -624,8 +622,7 @@ impl EventLoop {
             connection.is_listed_as_held = true;
             self.io.held.push(index);
         }
-        if !connection.dirty && !connection.output.is_empty() && !connection.stuck {
-            connection.dirty = true;
+        if !connection.output.is_empty() && connection.list_output() {
             self.io.dirty.push(index);
             return;
         }
@@ -633,7 +630,7 @@ impl EventLoop {
             self.close(index);
             return;
         }
-        if connection.stuck && self.is_over_output_limit(index) {
+        if connection.is_stuck() && self.is_over_output_limit(index) {
             self.close(index);
             return;
         }
@@ -645,8 +642,9 @@ impl EventLoop {
         match &connection.phase {
             Phase::Handshake { .. } => self.readable(index),
             Phase::Relayed(relay) if relay.replies.is_stuck => self.turn_relay(index),
-            _ if connection.stuck || connection.socket.has_unsent() => {
-                connection.stuck = false;
+            _ if connection.writing == Writing::Broken => {}
+            _ if connection.is_stuck() || connection.socket.has_unsent() => {
+                connection.writing = Writing::Idle;
                 let now = self.worker.now.steady_ms.second();
                 connection.session.info.last_seen.store(now, Ordering::Relaxed);
                 self.flush(index);
@@ -662,15 +660,14 @@ impl EventLoop {
 
     fn flush_output(&mut self, index: usize, flushed: &FlushAttempted) {
         let Some(connection) = self.io.connections.here(index) else { return };
-        connection.dirty = false;
         let next = connection.flush(flushed, &mut self.traffic);
-        let may_go_on =
-            connection.has_backlog && !connection.unread && connection.output.is_empty();
-        if may_go_on || (connection.cannot_write && !connection.session.is_waiting()) {
-            connection.unread = true;
+        if connection.reading == Reading::HeldBack && connection.output.is_empty() {
+            connection.reading = Reading::Backlog;
+            self.io.unread.push(index);
+        } else if connection.writing == Writing::Broken && !connection.session.is_waiting() {
             self.io.unread.push(index);
         }
-        let stuck = connection.stuck || connection.is_listed_as_held;
+        let stuck = connection.is_stuck() || connection.is_listed_as_held;
         if next == Next::Close || (stuck && self.is_over_output_limit(index)) {
             self.close(index);
             return;

@@ -27,7 +27,7 @@ use ochre_engine::state::wait;
 use ochre_os::poll::Token;
 
 use super::accept::{Arrival, Origin, TOO_MANY};
-use super::connection::{Connection, Phase};
+use super::connection::{Connection, Phase, Reading};
 use super::relay::{Failure, Relay};
 use super::{EventLoop, Ready};
 use crate::process::log;
@@ -201,7 +201,9 @@ impl EventLoop {
             return self.close(index);
         }
         // Events of both sockets can come in one iteration, but the list needs the connection only once.
-        if relay.needs_turn() && !std::mem::replace(&mut connection.unread, true) {
+        if relay.needs_turn()
+            && std::mem::replace(&mut connection.reading, Reading::Unread) != Reading::Unread
+        {
             self.io.unread.push(index);
         }
         self.count_memory(index);

@@ -3,7 +3,7 @@
 //!
 //! Each replica pins its position in the log; only the next chunk for its socket is copied. A
 //! replica that lags beyond its `client-output-buffer-limit` is disconnected, even during the RDB
-//! transfer. The RDB file is unlinked before it is sent, so it is never left behind.
+//! transfer. So is one that has stopped while memory is tight, and any that lags when memory ends. The RDB file is unlinked before it is sent, so it is never left behind.
 //!
 //! A diskless transfer runs at the speed of its slowest replica; one that stalls for `repl-timeout`
 //! without a sign of life is disconnected. An Ochre replica gets the stream beside the snapshot
@@ -17,6 +17,7 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadyTime, Ticks};
+use ochre_base::ledger::{self, Response};
 use ochre_engine::actions::{backlog, group, history, replication, restart};
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{FeedSource, ReplicaState};
@@ -46,6 +47,8 @@ const GATHERED: u64 = 64 << 10;
 const GATHERED_NS: u64 = 1_000_000;
 /// The time for which a silent node of a group may hold up a snapshot, in milliseconds.
 const GROUP_STALL_MS: i64 = 2000;
+/// The silence after which a replica counts as stopped, in milliseconds. It acknowledges once a second.
+const SILENCE_MS: i64 = 1500;
 
 impl EventLoop {
     /// Starts sending a replica its snapshot, or handles the snapshot's failure.
@@ -185,7 +188,7 @@ impl EventLoop {
         let Some(state) = &connection.session.replica else { return };
 
         let sent_bytes = state.offset.saturating_sub(before);
-        let stalled_ms = connection.stuck.then(|| self.worker.now.steady_ms - state.took_ms);
+        let stalled_ms = connection.is_stuck().then(|| self.worker.now.steady_ms - state.took_ms);
         let settings = &self.worker.runtime.settings;
         backlog::update_write_limit(self.engine, settings, state, sent_bytes, stalled_ms);
     }
@@ -211,7 +214,7 @@ impl EventLoop {
 
             let Some(connection) = self.io.connections.here(index) else { return false };
             // A replica gets no write that has followed its CLIENT KILL.
-            if connection.stuck || connection.session.info.is_killed.load(Ordering::Acquire) {
+            if connection.is_stuck() || connection.session.info.is_killed.load(Ordering::Acquire) {
                 return false;
             }
 
@@ -246,21 +249,34 @@ impl EventLoop {
         let Some(state) = &connection.session.replica else { return false };
         let waits = match state.feed_source {
             FeedSource::Nothing => false,
-            FeedSource::Log => connection.stuck,
+            FeedSource::Log => connection.is_stuck(),
             FeedSource::File(_) | FeedSource::Stream(_) | FeedSource::Acknowledgement { .. } => {
                 true
             }
         };
         let settings = &self.worker.runtime.settings;
         let is_in_group = connection.session.replconf_options.grant.is_some();
-        if !waits || !backlog::is_too_far_behind(self.engine, settings, state.offset, is_in_group) {
+        if !waits {
             return false;
         }
 
         let behind = self.engine.log.end().saturating_sub(state.offset);
+        let seen_ms = state.took_ms.max(state.replica.acknowledged_ms.load(Ordering::Relaxed));
+        let has_stopped = connection.is_stuck() && self.worker.now.steady_ms - seen_ms > SILENCE_MS;
+        let reason = if backlog::is_too_far_behind(self.engine, settings, state.offset, is_in_group)
+        {
+            "above client-output-buffer-limit. Raise the replica limit if this recurs"
+        } else if behind > ledger::step() as u64
+            && ((has_stopped && ledger::calls_for(Response::Drop))
+                || self.shared.must_close_replicas())
+        {
+            "and the server has no memory left for that log. It will get a snapshot"
+        } else {
+            return false;
+        };
+
         log::warning(&format!(
-            "Disconnecting replica {}: it is {behind} bytes behind, above \
-             client-output-buffer-limit. Raise the replica limit if this recurs.",
+            "Disconnecting replica {}: it is {behind} bytes behind, {reason}.",
             name(&state.replica)
         ));
         self.engine.stats(self.worker.index).output_limit_disconnections += 1;
@@ -289,6 +305,7 @@ impl EventLoop {
         for client in self.io.replicas.clone() {
             let Some(index) = self.io.connections.index_of(client) else { continue };
             let Some(connection) = self.io.connections.here(index) else { continue };
+            let is_stuck = connection.is_stuck();
             let output = &mut connection.output;
             let Some(state) = &connection.session.replica else { continue };
 
@@ -303,7 +320,7 @@ impl EventLoop {
             };
             let stalled_ms = now_ms - state.took_ms;
             let is_stalled = streams
-                && connection.stuck
+                && is_stuck
                 && (stalled_ms.min(silent_ms) > timeout_ms
                     || stalled_ms > BUSY_TIMEOUTS * timeout_ms
                     || stalled_ms > GROUP_STALL_MS

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ochre_base::clock::Ticks;
-use ochre_base::memory;
+use ochre_base::{ledger, memory};
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::cluster;
 use ochre_engine::engine::Engine;
@@ -44,6 +44,7 @@ pub(super) const TASKS: &[Task] = &[
     task("relay-link",        Clients(start_relay_link),            TickOrWake, FirstLoop, |_, worker| worker.runtime.settings.has_primary_port()),
     task("primary-port",      Clients(tend_primary_port),           TickOrWake, AllLoops,  uses_primary_port),
     task("close-lingering",   Clients(close_lingering),             Tick,       FirstLoop, uses_primary_port),
+    task("measure-memory",    Server(measure_memory),               Tick,       FirstLoop, always),
     task("defragment",        Server(defragment),                   Tick,       AllLoops,  always),
     task("note-peak",         Server(note_peak),                    Tick,       AllLoops,  is_loaded),
     task("huge-pages",        Server(choose_huge_pages),            Tick,       FirstLoop, is_loaded),
@@ -161,6 +162,10 @@ fn close_lingering(event_loop: &mut EventLoop) {
     event_loop.poll_lingering();
 }
 
+fn measure_memory(_: &mut Step<'_>) {
+    ledger::measure();
+}
+
 /// Every loop keeps resident memory near `maxmemory`, and the first one runs the passes. See [`super::defrag`].
 fn defragment(step: &mut Step<'_>) {
     let Step { engine, shared, .. } = *step;
@@ -179,6 +184,9 @@ fn defragment(step: &mut Step<'_>) {
     if step.worker.index == 0 {
         let mut defrag = shared.defrag.lock();
         defrag.step(engine, &runtime.settings.defrag, clock);
+        if runtime.settings.defrag.is_on && ledger::awaits_pages() {
+            defrag.hurry(now_ns);
+        }
         pass_ns = defrag.step_due_ns();
     }
 
@@ -247,7 +255,7 @@ fn expire_own_keys(step: &mut Step<'_>) -> bool {
 /// Goes on with an eviction that a command has left unfinished.
 fn evict(step: &mut Step<'_>) -> bool {
     let maxmemory = step.worker.runtime.maxmemory;
-    let is_over = || maxmemory > 0 && memory::counted() > memory::eviction_target(maxmemory);
+    let is_over = || maxmemory > 0 && memory::counted() > ledger::data_max(maxmemory);
 
     let has_more =
         is_over() && eviction::make_room(step.engine, step.worker, 0) == Ok(Room::Evicting);

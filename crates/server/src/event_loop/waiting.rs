@@ -12,7 +12,7 @@ use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::{Session, Wait};
 use ochre_engine::state::clients::{Delay, FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use ochre_engine::state::mailbox::Message;
-use ochre_engine::state::wait::{Reason, Wakeup};
+use ochre_engine::state::wait::{self, Reason, Wakeup};
 
 use super::schedule::named;
 use super::{EventLoop, ThreadResources};
@@ -96,9 +96,13 @@ impl EventLoop {
             self.io.retry_paused_at =
                 Some(self.io.retry_paused_at.map_or(retry_at, |at| at.min(retry_at)));
         } else {
-            // A starved connection has no command to retry. It reads again, and eviction goes on meanwhile.
-            self.io.timers.insert((retry_at, client));
-            self.io.schedule.run_soon(const { named("evict") });
+            // The connection has no command to retry, so it reads again. All turns of one wait name the
+            // same times, so that each event does not begin a series of timers of its own.
+            let late_ms = (now_ms - since_ms) % (retry_at - now_ms).max(1);
+            self.io.timers.insert((retry_at - late_ms, client));
+        }
+        if *reason == wait::MEMORY {
+            self.io.schedule.run_soon(const { named("evict") | named("defragment") });
         }
     }
 
@@ -140,7 +144,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends the waits and handshakes that have timed out, and lets starved connections try again.
+    /// Ends the waits and handshakes that have timed out, and lets connections that wait to read try again.
     pub(super) fn run_timers(&mut self) {
         while let Some(&(at, client)) = self.io.timers.first()
             && at <= self.worker.now.steady_ms
@@ -151,7 +155,7 @@ impl EventLoop {
             let deadline = connection.session.blocked().and_then(|blocked| blocked.deadline);
             if connection.handshake_until().is_some() {
                 self.refuse_handshake(index, "TLS handshake timed out");
-            } else if connection.is_starved() {
+            } else if !connection.session.is_waiting() && connection.wait_reason().is_some() {
                 self.readable(index);
             } else if deadline == Some(at) && connection.session.info.claim_wait() {
                 self.end_block(index, Unblocked::TimedOut);

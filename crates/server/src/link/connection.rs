@@ -15,6 +15,9 @@
 //! If the lag lasts for [`LAG_BYTES`], the link reads ahead into a [`StreamBuffer`] too. Reading is much
 //! cheaper than applying, so a burst of the primary's loops then costs no full synchronization.
 //!
+//! **At the limit of its memory** the replica neither applies nor reads, and only shows that it is alive. It goes
+//! on when there is room, or when the primary has given it up and a snapshot replaces its data.
+//!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end
 //! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
 //! primary asked for one.
@@ -28,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ochre_base::clock::SteadyTime;
-use ochre_base::pool;
+use ochre_base::ledger::{self, Held, holder};
 use ochre_base::trace::{self, Trace};
 use ochre_config::Settings;
 use ochre_config::special::CLASS_REPLICA;
@@ -36,6 +39,7 @@ use ochre_engine::actions::{failover, group, history, replication};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
 use ochre_engine::request::parallel::WINDOW_BYTES;
+use ochre_engine::request::room;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
@@ -122,6 +126,10 @@ pub(super) struct PrimaryConnection<'w> {
     read_error: Option<LinkError>,
     /// The last read, while the input has frames of both the snapshot and the stream.
     frames: Vec<u8>,
+    /// The next command waits for memory.
+    awaits_memory: bool,
+    /// The memory of `input`.
+    held: Held<holder::Stream>,
     info: Arc<ClientInfo>,
 }
 
@@ -152,6 +160,8 @@ impl<'w> PrimaryConnection<'w> {
             lag_bytes: 0,
             read_error: None,
             frames: Vec::new(),
+            awaits_memory: false,
+            held: Held::default(),
             info,
         }
     }
@@ -161,6 +171,7 @@ impl<'w> PrimaryConnection<'w> {
         // The connection is listed as a client while it follows, and must leave the list on any error.
         let ended = self.synchronize(data).and_then(|()| self.follow());
         self.context.engine.clients.remove(self.info.id);
+        self.context.engine.primary_link.show(self.version, |view| view.lacks_memory = false);
         ended
     }
 
@@ -252,7 +263,7 @@ impl<'w> PrimaryConnection<'w> {
         // write, or the leader's first entry.
         let held = self.quorum_offset();
         let needs_input = held.map_or_else(|| self.lacks_first_entry(), |held| held == end);
-        let is_receiving = needs_input && !self.is_paused();
+        let is_receiving = needs_input && !self.is_paused() && !self.awaits_memory;
         let received = is_receiving.then(|| engine.primary_link.view().received);
         let received = received.filter(|it| Some(*it) > held);
         Progress { applied, synced, has_diverged: divergence.is_some(), held, received }
@@ -397,14 +408,15 @@ impl<'w> PrimaryConnection<'w> {
 
     /// Takes input that has arrived, without waiting, if there is room for it. Returns true if it did.
     fn read_ahead(&mut self) -> bool {
-        let has_room = match &self.buffer {
+        let room = match &self.buffer {
             // The data grows by the buffered writes, so it must find as much room again.
             Some(buffer) if buffer.has_ended() => {
-                !buffer.is_full() && buffer.bytes() < pool::spare(0) as u64
+                (!buffer.is_full()).then(|| buffer.bytes() as usize)
             }
-            _ => self.input.len() < INPUT_CAPACITY,
+            _ => (self.input.len() < INPUT_CAPACITY).then_some(0),
         };
-        if !has_room || self.read_error.is_some() {
+        let room = room.and_then(|bytes| ledger::take::<holder::Stream>(bytes).ok());
+        if room.is_none() || self.read_error.is_some() {
             // The primary is not silent while this replica does not listen.
             self.link.note_input(self.now_ms());
             return false;
@@ -610,6 +622,12 @@ impl<'w> PrimaryConnection<'w> {
             return Ok(0);
         }
 
+        if self.awaits_memory {
+            thread::sleep(ATTEND_INTERVAL);
+            self.link.note_input(self.now_ms());
+            return self.tick().map(|()| 0);
+        }
+
         // `input` ends with the connection, so the buffered stream stays where it is.
         if self.has_buffered_stream() {
             if !self.read_ahead() {
@@ -621,7 +639,7 @@ impl<'w> PrimaryConnection<'w> {
         self.read()
     }
 
-    /// Applies all complete commands in the input buffer. Returns true if a pause has stopped one.
+    /// Applies all complete commands in the input buffer. Returns true if a pause or a lack of memory has stopped one.
     fn apply(&mut self, applier: &mut Applier) -> Result<bool, LinkError> {
         let engine = self.context.engine;
         let now = self.context.services.clock.now();
@@ -633,12 +651,13 @@ impl<'w> PrimaryConnection<'w> {
             if done.broken {
                 return Err(LinkError::BadStream);
             }
-            self.input.reserve(done.wanted.saturating_sub(self.input.len()));
-            is_paused
+            is_paused || !self.make_room_for(done.wanted, applier)
         };
         if self.input.is_empty() {
             self.input.shrink_to(INPUT_CAPACITY);
         }
+        self.held.set(self.input.capacity());
+        self.note_memory_wait(applier.memory_wait());
 
         if self.group_id.is_some() && group::with(engine, |machine| machine.is_diverged()) {
             let services = self.context.services;
@@ -658,6 +677,34 @@ impl<'w> PrimaryConnection<'w> {
             self.send()?;
         }
         Ok(is_paused)
+    }
+
+    /// Grows the input for a command of `wanted` bytes. Returns false if there is no room yet.
+    fn make_room_for(&mut self, wanted: usize, applier: &mut Applier) -> bool {
+        if wanted <= self.input.capacity() {
+            return true;
+        }
+        let Some(_room) = applier.take_room(wanted) else { return false };
+        self.input.reserve(wanted - self.input.len());
+        true
+    }
+
+    /// Publishes and logs a wait for memory that has lasted, or its end.
+    fn note_memory_wait(&mut self, waited: Option<Duration>) {
+        let was_waiting = std::mem::replace(&mut self.awaits_memory, waited.is_some());
+        let primary_link = &self.context.engine.primary_link;
+        let has_stopped = waited.is_some_and(|it| it >= room::WAIT_MAX);
+        if !was_waiting || primary_link.view().lacks_memory == has_stopped {
+            return;
+        }
+
+        primary_link.show(self.version, |view| view.lacks_memory = has_stopped);
+        log::warning(if has_stopped {
+            "This replica has stopped applying its primary's writes, because the memory of its container or \
+             machine is full. Give it as much memory as the primary has."
+        } else {
+            "This replica has memory again, and applies its primary's writes."
+        });
     }
 }
 

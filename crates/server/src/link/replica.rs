@@ -17,8 +17,9 @@ use std::io;
 use std::time::Duration;
 
 use ochre_base::clock::SteadyTime;
+use ochre_base::ledger::{self, holder};
+use ochre_base::memory;
 use ochre_base::trace::{self, Trace};
-use ochre_base::{memory, pool};
 use ochre_config::Settings;
 use ochre_config::snapshot::DisklessLoad;
 use ochre_engine::actions::{failover, group, history, restart};
@@ -403,10 +404,12 @@ impl LinkThread {
 /// The memory that this replica has for the stream during a full synchronization.
 fn stream_offer(settings: &Settings) -> Offer {
     // The old data stays during the transfer. With `swapdb` it also stays during the load.
-    let spare = pool::spare(0) as u64;
+    // The offer only plans the transfer. The buffer takes its memory as the stream arrives.
+    ledger::measure();
+    let available = ledger::available::<holder::Stream>() as u64;
     let is_dropped = settings.replica.diskless_load != DisklessLoad::Swap;
     let old_data = if is_dropped { memory::counted() as u64 } else { 0 };
-    Offer { limit: buffer_limit(settings).min(spare), room: spare.saturating_add(old_data) }
+    Offer { limit: buffer_limit(settings).min(available), room: available.saturating_add(old_data) }
 }
 
 fn connect(

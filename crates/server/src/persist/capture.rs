@@ -10,7 +10,7 @@
 //! The queue does not count against `maxmemory`, and never fails a snapshot. A snapshot
 //! is aborted only if the requested format cannot represent a value.
 //!
-//! A large string is compressed only if the memory pool has room for the result. Otherwise it is
+//! A large string is compressed only if the ledger has room for the result. Otherwise it is
 //! written from where it lies, because a snapshot can neither wait for memory nor do without the key.
 //! For the same reason, a module's value is written part by part. A JSON document or a filter's table is
 //! one part, and is copied whole.
@@ -19,8 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::UnixTime;
-use ochre_base::memory::Uncounted;
-use ochre_base::pool;
+use ochre_base::ledger::{self, Held, Room, holder};
 use ochre_families::dump::value_ref;
 use ochre_keyspace::compression::Pinned;
 use ochre_keyspace::db::{Stored, TextBuffer};
@@ -162,7 +161,7 @@ impl Records {
     ) {
         let mut write = |encoded: Encoded| {
             // The sink may block for long.
-            let _uncounted = Uncounted::new(encoded.bytes.capacity());
+            let _held = Held::<holder::Snapshot>::new(encoded.bytes.capacity());
             write(&encoded);
         };
 
@@ -279,8 +278,11 @@ impl Records {
         let mut buffer = TextBuffer::default();
         run.for_each(|copy| {
             let meta = self.meta(copy.key, copy.expiry, copy.access, copy.is_blessed());
+            let mut room = None;
             match self.dictionaries.stored(&copy) {
-                Stored::Compressed(string) if stays_in_place(string.length(), dialect) => {
+                Stored::Compressed(string)
+                    if stays_in_place(string.length(), dialect, &mut room) =>
+                {
                     encode_string_head(&mut piece.bytes, copy.key, string.length(), &meta, dialect);
                     piece.string = Some(Arc::new(string.to_vec()));
                 }
@@ -293,8 +295,9 @@ impl Records {
         });
 
         for SharedValue { key, meta, value } in &run.shared {
+            let mut room = None;
             match value {
-                Value::Str(string) if stays_in_place(string.len(), dialect) => {
+                Value::Str(string) if stays_in_place(string.len(), dialect, &mut room) => {
                     encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
                     piece.string = Some(Arc::clone(string));
                 }
@@ -314,10 +317,13 @@ impl Records {
 }
 
 /// Whether a string of `len` bytes is written as it is, without a copy. No compressed hash is that long.
-fn stays_in_place(len: usize, dialect: &Dialect) -> bool {
-    // The result's buffer doubles as it grows, and commands need some room meanwhile.
-    let needed = len.saturating_mul(4);
-    len >= PIECE_BYTES && (!dialect.compresses() || pool::spare(needed) < needed)
+/// Otherwise a large one gets the `room` for its compressed copy.
+fn stays_in_place(len: usize, dialect: &Dialect, room: &mut Option<Room>) -> bool {
+    if len >= PIECE_BYTES && dialect.compresses() {
+        // The result's buffer doubles as it grows.
+        *room = ledger::take::<holder::Snapshot>(len.saturating_mul(3)).ok();
+    }
+    len >= PIECE_BYTES && room.is_none()
 }
 
 impl Capture for Records {

@@ -18,7 +18,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ochre_base::memory::{Uncounted, occupied};
+use ochre_base::ledger::{Held, holder};
+use ochre_base::memory::occupied;
 use ochre_base::word_lock::Mutex;
 use ochre_keyspace::entry::{Entry, Kind};
 use ochre_keyspace::shard::DbIndex;
@@ -51,8 +52,8 @@ pub(super) struct Run {
     /// Bytes of the shared values.
     shared_bytes: usize,
     /// Bytes of the shared values that writers have replaced.
-    retained: Uncounted,
-    buffers: Uncounted,
+    retained: Held<holder::Snapshot>,
+    buffers: Held<holder::Snapshot>,
 }
 
 impl Run {

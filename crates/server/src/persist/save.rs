@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_base::clock::{Now, SteadySecond, Ticks};
-use ochre_base::memory::{Uncounted, Working};
+use ochre_base::ledger::{Held, holder};
+use ochre_base::memory::Working;
 use ochre_base::trace::{self, Trace};
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
@@ -362,7 +363,7 @@ impl Cut {
         target: T,
         is_aof_base: bool,
     ) -> io::Result<T> {
-        let _buffer = Uncounted::new(BUFFER);
+        let _buffer = Held::<holder::Snapshot>::new(BUFFER);
         let sink = IoSink(target);
         let mut writer = RdbWriter::new(sink, self.form.dialect, settings.rdb_checksum);
         self.walk(engine, settings, is_aof_base, &mut writer)?;

@@ -10,6 +10,9 @@
 //! itself is idle the thread is not throttled, because other programs might keep the machine busy
 //! forever.
 //!
+//! A CPU quota stops all threads of a container once it is used up, however idle the machine is. So the
+//! thread also leaves a tenth of the quota unused, as long as that gives it a quarter.
+//!
 //! Failure: if the idle time is unknown, the share stays at the minimum while the server is busy. The
 //! thread does not sleep while writers' captures pile up, because they would exhaust memory, nor while the
 //! stream for a new replica does.
@@ -44,6 +47,8 @@ pub(super) struct Share<'c> {
     clock: &'c Clock,
     /// The current share, in percent of one CPU.
     percent: u64,
+    /// The CPU quota of the container, in the same unit.
+    quota: Option<u64>,
     pacer: Pacer,
     /// Start of the current work slice.
     worked_from_ns: Ticks,
@@ -63,9 +68,11 @@ struct CpuSample {
 impl<'c> Share<'c> {
     pub(super) fn new(clock: &'c Clock) -> Self {
         let last = sample(clock);
+        let quota = platform::cpu_quota();
         Self {
             clock,
-            percent: LEAST,
+            percent: LEAST.min(most(quota, u64::MAX)),
+            quota,
             pacer: Pacer::default(),
             worked_from_ns: clock.ticks_ns(),
             taken_ns: thread_ns(),
@@ -82,10 +89,11 @@ impl<'c> Share<'c> {
         if let Some(last) = self.last.filter(|last| (now_ns - last.at_ns) >= POLL_INTERVAL_NS) {
             self.last = sample(self.clock);
             if let Some(now) = self.last {
-                self.percent = next(self.percent, &last, &now);
+                let others = last.percent(&now, |it| it.others_ns);
+                self.percent = next(self.percent, &last, &now).min(most(self.quota, others));
             }
         }
-        debug_assert!((LEAST..=100).contains(&self.percent));
+        debug_assert!((1..=100).contains(&self.percent));
         if self.percent < 100 && !is_pressed {
             // Use CPU time, not wall time: waiting for the disk or a CPU costs other threads
             // nothing.
@@ -100,13 +108,23 @@ impl<'c> Share<'c> {
     }
 }
 
+impl CpuSample {
+    /// The growth of a counter from this sample until `now`, in percent of one CPU.
+    fn percent(&self, now: &Self, counter: fn(&Self) -> u64) -> u64 {
+        counter(now).saturating_sub(counter(self)) * 100 / (now.at_ns - self.at_ns).max(1)
+    }
+}
+
+/// The highest share under a quota, of which the other threads use `others`.
+fn most(quota: Option<u64>, others: u64) -> u64 {
+    quota.map_or(100, |quota| (quota - quota / 10).saturating_sub(others).max(quota / 4).max(1))
+}
+
 /// Computes the next share from two samples.
 fn next(percent: u64, last: &CpuSample, now: &CpuSample) -> u64 {
-    let took_ns = (now.at_ns - last.at_ns).max(1);
-    let of = |last: u64, now: u64| now.saturating_sub(last) * 100 / took_ns;
-    if of(last.others_ns, now.others_ns) < BUSY {
+    if last.percent(now, |it| it.others_ns) < BUSY {
         100
-    } else if of(last.idle_ns, now.idle_ns) >= SPARE {
+    } else if last.percent(now, |it| it.idle_ns) >= SPARE {
         (percent + MORE).min(100)
     } else {
         (percent / 2).max(LEAST)
@@ -160,5 +178,11 @@ mod tests {
         let first = sample(&clock).expect("there is a /proc/stat");
         let second = sample(&clock).expect("there is a /proc/stat");
         assert!(second.at_ns >= first.at_ns && second.idle_ns >= first.idle_ns);
+    }
+
+    #[test]
+    fn the_thread_leaves_a_quota_to_the_clients() {
+        assert_eq!([0, 30, 90].map(|others| most(Some(100), others)), [90, 60, 25]);
+        assert_eq!([most(Some(50), 50), most(Some(1), 9), most(None, 400)], [12, 1, 100]);
     }
 }

@@ -19,6 +19,7 @@ use std::ffi::{c_int, c_uint};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::tikv_jemalloc_sys as sys;
+use ochre_base::ledger;
 use ochre_base::memory::{self, occupied};
 use ochre_engine::host::MemoryFacts;
 use ochre_types::defrag::{Allocation, Heap};
@@ -31,6 +32,9 @@ const SPARSE: usize = 16;
 /// The size from which a block comes from the arena that all threads share, in bytes. From here on
 /// a block has pages of its own, and filling them takes much longer than that arena's lock.
 const SHARED_FROM: usize = 16 << 10;
+
+/// The size above which the ledger learns of a block, in bytes. Smaller ones mostly reuse freed ones.
+const WATCHED_FROM: usize = 1 << 10;
 
 /// Whether [`Allocator`] is known to be the global allocator. Set by the first call that bypasses
 /// the thread cache.
@@ -51,11 +55,12 @@ thread_local! {
 pub struct Allocator;
 
 // SAFETY: every call is passed on to jemalloc with its size and alignment; the counters do not
-// touch the memory, and neither allocate nor panic.
+// touch the memory, and do not panic. The ledger allocates only before jemalloc is entered, takes no
+// lock, and does not look again meanwhile.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        memory::add(occupied(layout.size()));
+        count(layout.size());
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             if let Some(flags) = shared_flags(layout.size(), layout) {
@@ -70,7 +75,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        memory::add(occupied(layout.size()));
+        count(layout.size());
         // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             match shared_flags(layout.size(), layout) {
@@ -94,6 +99,10 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // A block that grows may move, so the ledger looks while the old one still counts.
+        if size > layout.size().max(WATCHED_FROM) {
+            ledger::note_growth(size);
+        }
         memory::sub(occupied(layout.size()));
         memory::add(occupied(size));
         if size > layout.size().max(memory::largest_growth()) {
@@ -108,6 +117,15 @@ unsafe impl GlobalAlloc for Allocator {
             }
         }
     }
+}
+
+/// Counts a new block. The ledger learns of it first, so that free pages are purged in time.
+#[inline]
+fn count(size: usize) {
+    if size > WATCHED_FROM {
+        ledger::note_growth(size);
+    }
+    memory::add(occupied(size));
 }
 
 /// jemalloc's flags for a block of `size` bytes with the alignment of `layout`, if that is large.
@@ -234,11 +252,8 @@ pub(crate) fn purge() {
     let status = unsafe {
         tikv_jemalloc_sys::mallctl(PURGE_ALL.as_ptr(), nothing, nothing.cast(), nothing, 0)
     };
-    if status != 0 {
-        crate::process::log::debug(
-            "Failed to purge jemalloc arenas: dirty pages will be released by decay instead",
-        );
-    }
+    // The allocator itself calls this, so it cannot log. Decay would release the pages later.
+    debug_assert_eq!(status, 0, "jemalloc purges its arenas");
 }
 
 /// Milliseconds before a dirty page is returned to the OS: long enough for a bursty load to reuse

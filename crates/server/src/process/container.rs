@@ -116,24 +116,29 @@ pub(crate) fn follow_limit(engine: &Engine, settings: &Settings) {
     check_maxmemory(settings);
 }
 
+/// The bytes of the container that a server with so many bytes of data needs.
+pub(crate) fn size_for(data: u64) -> u64 {
+    data.saturating_add(data / 5 + (20 << 20))
+}
+
 /// Warns if a full server would exceed the memory of its container or machine.
 pub(crate) fn check_maxmemory(settings: &Settings) {
     let maxmemory = settings.maxmemory;
     if let Some(limit) = settings.container_limit.filter(|_| maxmemory == 0) {
         log::warning(&format!(
-            "WARNING: the container's memory limit is {} MB, but maxmemory is not set. The kernel \
-             kills the server when its data reaches the limit. Set maxmemory below it, in bytes or \
+            "WARNING: the container's memory limit is {} MB, but maxmemory is not set. The server \
+             evicts nothing, and refuses writes when its data reaches the limit. Set maxmemory below it, in bytes or \
              as a percentage.",
             limit >> 20
         ));
     }
 
-    let needed = maxmemory.saturating_add(maxmemory / 5 + (20 << 20));
+    let needed = size_for(maxmemory);
     let limit = memory_max() as u64;
     if maxmemory > 0 && needed > limit {
         log::warning(&format!(
             "WARNING: maxmemory is {} MB, so a full server needs {} MB, but this process may use only \
-             {} MB. The kernel may kill it before it evicts. Lower maxmemory, or raise the limit.",
+             {} MB. It will have no room for large commands, snapshots and replicas. Lower maxmemory, or raise the limit.",
             maxmemory >> 20,
             needed >> 20,
             limit >> 20

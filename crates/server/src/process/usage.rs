@@ -1,20 +1,16 @@
 //! The kernel's reports on the machine, and on this process's memory and CPU time.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
-use ochre_base::{memory, pool};
-use ochre_os::{platform, simulation};
+use ochre_base::ledger::{self, Limits};
+use ochre_base::memory;
+use ochre_os::platform;
+use ochre_os::simulation::{self, Simulation};
 use rustix::process::{Resource, getrlimit};
 
 use super::allocator;
-
-/// Memory of a simulated machine, in bytes.
-const SIMULATED_MEMORY: usize = 1 << 31;
-/// The time for which the limits of memory are not read again, while there is enough room.
-const CEILING_AGE: Duration = Duration::from_millis(50);
 
 /// The operating system's name, release and architecture.
 pub(crate) fn system_name() -> String {
@@ -33,7 +29,7 @@ pub(crate) fn executable() -> String {
 
 /// Memory of the machine, in bytes.
 pub(crate) fn system_memory() -> Option<usize> {
-    if simulation::is_on() { Some(SIMULATED_MEMORY) } else { platform::total_memory() }
+    Simulation::current().map(Simulation::memory).or_else(platform::total_memory)
 }
 
 /// The most memory that the machine can give without swapping, in bytes.
@@ -80,71 +76,69 @@ pub(crate) fn container_limit() -> Option<usize> {
     groups.chain(resource_limit(Resource::Rss)).min().filter(|_| !simulation::is_on())
 }
 
-/// The bytes that this process can still allocate: see [`ochre_base::pool::Measure`].
-///
-/// This is the one account of memory. Only pages that the kernel cannot reclaim count as taken.
-pub(crate) fn memory_room(wanted: usize) -> usize {
-    if simulation::is_on() {
-        return SIMULATED_MEMORY.saturating_sub(memory::used());
+/// The kernel, as the ledger of memory sees it. Only pages that it cannot reclaim count as taken.
+pub(crate) struct Kernel;
+
+/// The bytes of this process that were swapped out when the limits were last read.
+static SWAPPED: AtomicUsize = AtomicUsize::new(0);
+/// The steps that always count as free under a limit of the address space. The allocator never returns address
+/// space, so a full one does not show that small writes would fail. It only refuses large requests.
+const ADDRESS_SPACE_STEPS: usize = 9;
+
+impl ledger::Kernel for Kernel {
+    fn limits(&self) -> Limits {
+        let machine = system_memory().unwrap_or(usize::MAX);
+        if simulation::is_on() {
+            return Limits { size: machine, ceiling: machine };
+        }
+
+        let anonymous = resident_anonymous();
+        let swapped = platform::swapped_memory();
+        SWAPPED.store(swapped.unwrap_or(0), Ordering::Relaxed);
+        // Without that figure, any page that is not resident may be in the swap space.
+        let own = if swapped.is_some() { anonymous } else { anonymous.max(memory::used()) };
+
+        let mut limits = Limits { size: machine, ceiling: available_memory().saturating_add(own) };
+        let mut lower = |limit: usize, others: usize| {
+            limits.size = limits.size.min(limit);
+            limits.ceiling = limits.ceiling.min(limit.saturating_sub(others));
+        };
+        // Other processes of a group, and its files in memory, take their part of the limit.
+        for group in platform::limited_groups() {
+            lower(group.limit, group.unreclaimable.saturating_sub(anonymous));
+        }
+        for limit in resource_limit(Resource::Rss).into_iter().chain(address_space_max()) {
+            lower(limit, 0);
+        }
+        limits
     }
 
-    let room = measure_room(CEILING_AGE);
-    if room >= wanted {
-        return room;
+    fn room(&self, ceiling: usize) -> usize {
+        if simulation::is_on() {
+            return ceiling.saturating_sub(memory::used());
+        }
+
+        // Allocated pages become resident when they are first written.
+        let sizes = platform::process_memory().unwrap_or_default();
+        let allocated = memory::used().saturating_sub(SWAPPED.load(Ordering::Relaxed));
+        let mut room =
+            ceiling.saturating_sub(sizes.anonymous.unwrap_or(sizes.resident).max(allocated));
+
+        // The allocator maps more address space than it is asked for. `prlimit` can change these limits.
+        let data = sizes.data.unwrap_or(sizes.address_space);
+        for (resource, mapped) in [(Resource::As, sizes.address_space), (Resource::Data, data)] {
+            if let Some(limit) = resource_limit(resource) {
+                room = room.min(
+                    (limit.saturating_sub(mapped) / 2).max(ADDRESS_SPACE_STEPS * ledger::step()),
+                );
+            }
+        }
+        room
     }
 
-    // A refusal must not rest on free pages of the allocator, or on a limit that has been raised.
-    allocator::purge();
-    measure_room(Duration::ZERO)
-}
-
-/// Like [`memory_room`], for a process that shares its container with one that may be growing fast.
-pub(crate) fn shared_memory_room(wanted: usize) -> usize {
-    let room = measure_room(Duration::ZERO);
-    if room >= wanted { room } else { memory_room(wanted) }
-}
-
-fn measure_room(ceiling_age: Duration) -> usize {
-    let sizes = platform::process_memory().unwrap_or_default();
-    let anonymous = sizes.anonymous.unwrap_or(sizes.resident);
-
-    // Allocated pages become resident when they are first written.
-    let taken = anonymous.max(memory::used());
-    let mut room = ceiling(anonymous, ceiling_age).saturating_sub(taken);
-
-    // The allocator maps more address space than it is asked for. `prlimit` can change these limits.
-    let data = sizes.data.unwrap_or(sizes.address_space);
-    for (resource, mapped) in [(Resource::As, sizes.address_space), (Resource::Data, data)] {
-        if let Some(limit) = resource_limit(resource) {
-            room = room.min(limit.saturating_sub(mapped) / 2);
+    fn purge(&self) {
+        if !simulation::is_on() {
+            allocator::purge();
         }
     }
-    room
-}
-
-/// The most anonymous memory that this process may have, in bytes, if it has `anonymous` bytes now.
-/// The answer takes several files of the kernel, so one that is younger than `age` is used again.
-fn ceiling(anonymous: usize, age: Duration) -> usize {
-    static BYTES: AtomicUsize = AtomicUsize::new(0);
-    static READ_AT_MS: AtomicU64 = AtomicU64::new(0);
-
-    let now_ms = ochre_os::time::monotonic().as_millis() as u64;
-    let read_at_ms = READ_AT_MS.load(Ordering::Acquire);
-    if read_at_ms > 0 && Duration::from_millis(now_ms.saturating_sub(read_at_ms)) < age {
-        return BYTES.load(Ordering::Relaxed);
-    }
-
-    // Other processes of a group, and its files in memory, take their part of the limit.
-    let groups = platform::limited_groups();
-    let left_by_others = groups
-        .iter()
-        .map(|group| group.limit.saturating_sub(group.unreclaimable.saturating_sub(anonymous)));
-    let bytes = left_by_others
-        .chain(resource_limit(Resource::Rss))
-        .fold(available_memory().saturating_add(anonymous), usize::min);
-
-    pool::configure(memory_max(), memory_room);
-    BYTES.store(bytes, Ordering::Relaxed);
-    READ_AT_MS.store(now_ms, Ordering::Release);
-    bytes
 }

@@ -7,7 +7,7 @@
 
 use std::io;
 
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_net::socket::Socket;
 use ochre_resp::{Args, Limits, Parsed, Parser, ProtocolError, Reply};
 
@@ -42,7 +42,7 @@ pub(super) struct Client {
     input: Vec<u8>,
     output: Vec<u8>,
     /// Eviction cannot free this memory, so it must evict no key.
-    memory: Uncounted,
+    memory: Held<holder::Output>,
 }
 
 impl Client {
@@ -53,7 +53,7 @@ impl Client {
             parser: Parser::new(),
             input: Vec::new(),
             output: Vec::new(),
-            memory: Uncounted::default(),
+            memory: Held::default(),
         }
     }
 

@@ -415,10 +415,6 @@ impl Links for Process {
 }
 
 impl Allocator for Process {
-    fn has_room(&self, bytes: usize) -> bool {
-        crate::process::usage::memory_room(bytes) >= bytes
-    }
-
     fn memory_facts(&self) -> MemoryFacts {
         crate::process::allocator::stats()
     }

@@ -83,7 +83,7 @@ pub(crate) fn assemble(
         text => ochre_base::hash::seed(ochre_base::hash::key_of(text)),
     };
 
-    ochre_base::pool::configure(usage::memory_max(), usage::memory_room);
+    ochre_base::ledger::open(&usage::Kernel);
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::configure_libc();
@@ -108,7 +108,6 @@ pub(crate) fn assemble(
         pool: ThreadPool::new(inboxes.len()),
         balancer: Mutex::new(Balancer::new(inboxes.len())),
         client_memory: (0..inboxes.len()).map(|_| AtomicI64::new(0)).collect(),
-        is_short_of_memory: false.into(),
         inboxes,
         aof: Aof::default(),
         identity: IdentityFile::default(),

@@ -9,7 +9,7 @@
 use std::io;
 
 use ochre_base::clock::SteadyTime;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_console::http::{self, Parsed, Response};
 use ochre_net::socket::Socket;
 use ochre_os::poll::Registry;
@@ -73,7 +73,7 @@ pub(super) struct Exchange {
     server: Option<Outbox>,
     relayed: usize,
     deadline_ms: SteadyTime,
-    buffers: Uncounted,
+    buffers: Held<holder::Server>,
 }
 
 impl Exchange {
@@ -84,7 +84,7 @@ impl Exchange {
             server: None,
             relayed: 0,
             deadline_ms: now_ms + REQUEST_MS,
-            buffers: Uncounted::default(),
+            buffers: Held::default(),
         })
     }
 

@@ -28,7 +28,7 @@
 use std::sync::Arc;
 
 use ochre_base::hash::hash;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use smallvec::SmallVec;
 
 use crate::arena::{Arena, Ref};
@@ -286,7 +286,7 @@ const PRESENT: u8 = 1;
 pub struct Kept {
     table: Table,
     arena: Arena,
-    size: Uncounted,
+    size: Held<holder::Snapshot>,
 }
 
 impl Kept {

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use ochre_base::ledger::{self, holder};
 use ochre_base::memory;
 use ochre_base::padded::CachePadded;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
@@ -42,19 +43,20 @@ impl std::fmt::Debug for Dictionary {
     }
 }
 
+/// Fills `content` by zstd's trainer. Returns false if that has no room, or finds too little.
+fn run_trainer(content: &mut Vec<u8>, bytes: &[u8], lengths: &[usize]) -> bool {
+    // The trainer allocates from the C library, which cannot reuse our allocator's free pages. The room
+    // stays promised until it has ended, because none of its bytes are counted.
+    let Ok(_room) = ledger::take::<holder::Server>(TRAINER_BYTES) else { return false };
+    zstd_safe::train_from_buffer(content, bytes, lengths).is_ok_and(|len| len > 8)
+}
+
 impl Dictionary {
     /// Trains on values that lie one after another in `bytes`. `None` if zstd has no memory.
     /// If the process lacks room for the trainer, the first values serve as a weaker dictionary.
-    pub fn train(
-        bytes: &[u8],
-        lengths: &[usize],
-        has_room: impl Fn(usize) -> bool,
-    ) -> Option<Self> {
+    pub fn train(bytes: &[u8], lengths: &[usize]) -> Option<Self> {
         let mut content = Vec::with_capacity((bytes.len() / 8).min(DICTIONARY_BYTES));
-        if bytes.len() >= TRAINING_BYTES_MIN
-            && has_room(TRAINER_BYTES)
-            && zstd_safe::train_from_buffer(&mut content, bytes, lengths).is_ok_and(|len| len > 8)
-        {
+        if bytes.len() >= TRAINING_BYTES_MIN && run_trainer(&mut content, bytes, lengths) {
             // This is zstd's own ID (RFC 8878, section 5). Frames leave out an ID of 0.
             content[4..8].fill(0);
         } else {

@@ -16,10 +16,9 @@
 //! Costs during a capture: a change is O(log r) for r runs. The first change to a page also copies
 //! it and is O(r). r is at most the number of interior pages changed.
 
+use ochre_base::ledger::{Held, holder};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-
-use ochre_base::memory::Uncounted;
 
 use super::End;
 use super::node::Node;
@@ -44,7 +43,7 @@ struct Run {
 #[derive(Debug)]
 struct Numbered {
     runs: Vec<Run>,
-    early: BTreeMap<usize, (Vec<u8>, Uncounted)>,
+    early: BTreeMap<usize, (Vec<u8>, Held<holder::Snapshot>)>,
     /// Original index of the next page to emit.
     next: usize,
     total: usize,
@@ -53,7 +52,7 @@ struct Numbered {
 impl Numbered {
     /// Keeps an original page until the scan reaches it.
     fn keep(&mut self, was: usize, page: Vec<u8>) {
-        let size = Uncounted::new(page.capacity());
+        let size = Held::new(page.capacity());
         self.early.insert(was, (page, size));
     }
 

@@ -9,10 +9,9 @@
 //! Costs: starting is O(1), because a stream may have a million groups. A change is O(log n). The first change
 //! to a block copies it, and the first change to a group copies its consumers.
 
+use ochre_base::ledger::{Held, holder};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
-
-use ochre_base::memory::Uncounted;
 
 use super::group::Group;
 use super::id::StreamId;
@@ -29,7 +28,7 @@ pub(super) struct ById {
     /// Blocks that start above this ID are newer than the capture.
     last: StreamId,
     early: BTreeMap<StreamId, Block>,
-    early_size: Uncounted,
+    early_size: Held<holder::Snapshot>,
     pub(super) groups: ByName,
 }
 
@@ -271,7 +270,7 @@ impl Stream {
         let capture = ById {
             next: last.map(|_| StreamId::MIN),
             last: last.unwrap_or(StreamId::MIN),
-            early_size: Uncounted::default(),
+            early_size: Held::default(),
             early: BTreeMap::new(),
             groups: ByName { ahead: self.groups.len(), ..ByName::default() },
         };

@@ -541,7 +541,7 @@ fn starts_writing(cx: &Context<'_>, request: &Request<'_>) -> bool {
         && !request.script.is_some_and(|script| script.has_written)
 }
 
-fn any_has(cx: &Context<'_>, request: &Request<'_>, flags: Flags) -> bool {
+pub(crate) fn any_has(cx: &Context<'_>, request: &Request<'_>, flags: Flags) -> bool {
     any_command(cx, request.row, request.args, |row, _| row.spec.flags.intersects(flags))
 }
 

@@ -24,13 +24,14 @@ use crate::actions::acl;
 use crate::actions::restart::is_yielding;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::room;
 use crate::state::clients::FLAG_UNPROVEN;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
 use crate::state::wait::Reason;
 use crate::worker::Source;
 
-pub(crate) use self::checks::{declares_writes, disk_error, loading_error, unknown};
+pub(crate) use self::checks::{any_has, declares_writes, disk_error, loading_error, unknown};
 pub(crate) use self::migration::before_ask;
 pub(crate) use self::script::ScriptState;
 
@@ -195,6 +196,8 @@ pub(crate) struct Gate {
     form_rules: u64,
     /// The session may have pushes waiting, which precede its next reply.
     pub(crate) gets_pushes: bool,
+    /// A command may have to take its memory before it starts.
+    pub(crate) asks_for_room: bool,
 }
 
 impl Gate {
@@ -204,8 +207,9 @@ impl Gate {
         cx.worker.enter(cx.engine);
         cx.worker.is_out_of_memory = false;
         cx.worker.known_log_end = None;
+        let asks_for_room = room::may_ask(cx);
         if cx.worker.is_replaying() {
-            return Self::arm(cx, STREAM);
+            return Self { asks_for_room, ..Self::arm(cx, STREAM) };
         }
         if let Some(group) = &mut cx.worker.group {
             group.test_lease(cx.engine.host.boot_time());
@@ -216,7 +220,7 @@ impl Gate {
         if session.access.version != cx.engine.acl.version() {
             acl::refresh(cx);
         }
-        Self { gets_pushes, ..Self::arm(cx, CLIENT) }
+        Self { gets_pushes, asks_for_room, ..Self::arm(cx, CLIENT) }
     }
 
     /// The gate for the commands that a script calls. It is valid until the script ends.

@@ -13,7 +13,7 @@
 //! its behalf. So clients, snapshot cuts, barriers, a promotion and a shutdown come before or after it.
 //! The commit appends the window's bytes to the log, and then releases the lanes' pushes in the stream's order.
 //!
-//! **A window never waits.** If a slow command runs, or a client has waited twice, its commands run
+//! **A window never waits.** If a slow command runs, memory is critical, or a client has waited twice, its commands run
 //! on this thread alone, beside the clients. So they do if they write a key that a client is blocked on.
 //!
 //! **Only if it pays.** A lane gets a copy of its commands, and the window waits for the last lane. With large
@@ -32,6 +32,7 @@ mod window;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ochre_base::ledger::{self, Response};
 use ochre_base::slot::hash_key;
 use ochre_keyspace::lock::Locked;
 use ochre_resp::Parser;
@@ -131,6 +132,8 @@ impl ParallelApply {
         let began_ns = cx.engine.host.ticks_ns();
         // The routing comes first, because clients may run meanwhile.
         let is_routed = cx.session.multi.is_none()
+            && cx.session.claim.is_none()
+            && !ledger::calls_for(Response::HoldWrites)
             && cx.session.db < cx.runtime().databases
             && self.lanes.route(cx, window, input);
         if !is_routed {

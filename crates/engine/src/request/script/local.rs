@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ochre_base::compat::Compat;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::token::{Budget, Narrowed};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{ReplyError, Result};
@@ -95,7 +95,7 @@ pub(crate) struct Local {
     /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
     pub(crate) limits: Limits,
-    size: Uncounted,
+    size: Held<holder::Scripts>,
 }
 
 thread_local! {
@@ -179,7 +179,7 @@ impl Local {
             functions: HashMap::new(),
             library_epoch: None,
             limits: Limits::default(),
-            size: Uncounted::default(),
+            size: Held::default(),
         })
     }
 
@@ -234,7 +234,7 @@ impl Local {
         let script = Script {
             sha,
             source: source.to_vec(),
-            size: Uncounted::new(source.len()),
+            size: Held::new(source.len()),
             flags,
             mode: Mode::new(proof::of_script(code, &lookup(self.engine)).into()),
             loaded: AtomicBool::new(loaded),

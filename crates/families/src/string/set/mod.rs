@@ -10,7 +10,9 @@ use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::ReplyError;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    CommandSpec, Copies, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec,
+};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::{NewValue, TextBuffer};
 
@@ -28,6 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("set", -3, WRITE, Group::String, set)
         .find_keys(key_of_set)
         .keys(&[KeySpec::one(1, EXCHANGES.union(KeyFlags::VARIABLE_FLAGS))])
+        .copies(Copies::OnceButValue)
         .docs(
             "1.0.0",
             "Stores a string at a key, replacing any value. Options add a condition or a time to \
@@ -40,10 +43,12 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("setnx", 3, WRITE_FAST, Group::String, setnx)
         .keys(&[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::INSERT))])
         .deprecated("2.6.12", "`SET` with the `NX` argument")
+        .copies(Copies::OnceButValue)
         .docs("1.0.0", "Stores a string at a key, unless the key exists.", "O(1)", "key value"),
     CommandSpec::new("setex", 4, WRITE, Group::String, setex)
         .keys(&[OVERWRITES])
         .deprecated("2.6.12", "`SET` with the `EX` argument")
+        .copies(Copies::OnceButValue)
         .docs(
             "2.0.0",
             "Stores a string at a key, with a time to live in seconds.",
@@ -53,6 +58,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("psetex", 4, WRITE, Group::String, psetex)
         .keys(&[OVERWRITES])
         .deprecated("2.6.12", "`SET` with the `PX` argument")
+        .copies(Copies::OnceButValue)
         .docs(
             "2.6.0",
             "Stores a string at a key, with a time to live in milliseconds.",
@@ -62,6 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("getset", 3, WRITE_FAST, Group::String, getset)
         .keys(&[KeySpec::one(1, EXCHANGES)])
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
+        .copies(Copies::OnceButValue)
         .docs(
             "1.0.0",
             "Stores a string at a key, and returns the previous value.",

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ochre_base::clock::SteadyTime;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_base::token;
 use ochre_command::outcome::Result;
 use ochre_os::sync::Mutex;
@@ -24,7 +24,7 @@ pub(crate) struct Waiting {
     /// The steady time of the last read.
     pub(crate) used_ms: SteadyTime,
     /// The pipeline's memory, which eviction cannot free.
-    pub(crate) size: Uncounted,
+    pub(crate) size: Held<holder::Server>,
 }
 
 /// The cursors by the name of their index and their id.
@@ -37,7 +37,7 @@ impl Cursors {
     pub(crate) fn put(&self, id: u64, cursor: Waiting) -> Result {
         let name = cursor.pipeline.request.index.name.clone();
         let bytes: usize = self.0.lock().values().map(|it| it.size.bytes()).sum();
-        // The request may wait for the memory pool, so the lock is not held.
+        // The request may wait for memory, so the lock is not held.
         let has_room = token::has_room(bytes);
 
         let mut all = self.0.lock();

@@ -1,7 +1,8 @@
 //! FT.AGGREGATE and FT.CURSOR.
 
 use ochre_base::clock::{SteadyTime, Ticks};
-use ochre_base::memory::{self, Uncounted};
+use ochre_base::ledger::Held;
+use ochre_base::memory;
 use ochre_base::num::parse_u64;
 use ochre_base::token;
 use ochre_command::outcome::Result;
@@ -82,7 +83,7 @@ fn aggregate(ctx: &mut Ctx<'_>) -> Result {
         id = tag << RANDOM_BITS | id & ((1 << RANDOM_BITS) - 1);
     }
 
-    let size = Uncounted::new((memory::of_thread() - before).max(0) as usize);
+    let size = Held::new((memory::of_thread() - before).max(0) as usize);
     write_page(ctx, id, Waiting { pipeline, paging, used_ms: SteadyTime::ZERO, size })
 }
 

@@ -7,7 +7,7 @@ use ochre_aof::manifest::{Invalid, ShortBase};
 use ochre_base::trace::{self, Trace};
 use ochre_engine::request::replay::Refusal;
 
-use crate::persist::load::{Interrupted, RdbError};
+use crate::persist::load::{Interrupted, RdbError, TooLarge};
 use crate::process::reason;
 
 /// Advice for a file of which no part can be used.
@@ -84,6 +84,8 @@ pub(crate) enum ReplayError {
          of your AOF file, then use ochre-check-aof --fix <filename>"
     )]
     Syntax { offset: u64, why: &'static str },
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     /// The engine has refused a command.
     #[error("{}", explain(.refusal, *.offset))]
     Refused { refusal: Refusal, offset: u64 },

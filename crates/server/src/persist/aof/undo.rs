@@ -21,6 +21,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use ochre_base::ledger::{self, holder};
 use ochre_command::ReplyError;
 use ochre_config::table;
 use ochre_engine::engine::Engine;
@@ -34,7 +35,6 @@ use ochre_observe::words::{count, size};
 use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
-use crate::process::usage::{memory_max, memory_room, shared_memory_room};
 use crate::process::{instance, log, reason};
 use crate::sockets::guest::{Entrance, Guest};
 
@@ -192,11 +192,10 @@ fn record_writes(engine: &Engine, is_on: bool) {
 fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
     let returning = if is_preview { 0 } else { before.saturating_sub(ochre_base::memory::used()) };
     let needed = before.saturating_add(returning);
-    let free = memory_room(needed);
-    if needed <= free {
-        return Ok(());
-    }
-    Err(StartError::Memory { needed, free })
+    // The other process allocates, so the room is only tried.
+    let room = ledger::take::<holder::Stream>(needed);
+    room.map(drop)
+        .map_err(|lack| StartError::Memory { needed, free: needed.saturating_sub(lack.bytes) })
 }
 
 /// Ends the extraction process when little memory is left, because clients may have filled the server
@@ -225,11 +224,13 @@ pub(super) fn exit_unless_payload_fits(bytes: usize) {
 
 /// The bytes that the extraction process leaves free.
 fn memory_reserve() -> usize {
-    (memory_max() / 16).clamp(8 << 20, 256 << 20)
+    (ledger::size() / 16).clamp(8 << 20, 256 << 20)
 }
 
 fn exit_without_room(bytes: usize) {
-    if shared_memory_room(bytes) < bytes {
+    // The server shares the container, and may be growing fast.
+    ledger::measure();
+    if ledger::take::<holder::Stream>(bytes).is_err() {
         eprintln!("too little memory is left. Run ochre-server --recover-from on another machine");
         ochre_os::process::exit(1);
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ochre_aof::notes::{self, Insert, Position, Sealer};
 use ochre_aof::verify::Verdict;
-use ochre_base::memory::Uncounted;
+use ochre_base::ledger::{Held, holder};
 use ochre_config::Settings;
 use ochre_disk::File;
 use ochre_engine::actions::history;
@@ -79,7 +79,7 @@ pub(super) struct Writer {
     rest_at: usize,
     /// The log offset after the commands in `part`.
     part_end: u64,
-    uncounted: Uncounted,
+    held: Held<holder::Server>,
 }
 
 impl Writer {
@@ -99,7 +99,7 @@ impl Writer {
             rest: Vec::new(),
             rest_at: 0,
             part_end: 0,
-            uncounted: Uncounted::default(),
+            held: Held::default(),
         }
     }
 
@@ -146,7 +146,7 @@ impl Writer {
         if end == self.written.offset {
             return Ok(marks);
         }
-        self.uncounted.set(self.part.capacity());
+        self.held.set(self.part.capacity());
         self.rest = rest;
 
         let mut head = std::mem::take(&mut self.select);
@@ -238,7 +238,7 @@ impl Writer {
         engine.log.pin(PIN, self.part_end);
         recycle(&mut self.part);
         self.rest.clear();
-        self.uncounted.set(0);
+        self.held.set(0);
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl Writer {
         mut each: impl FnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for range in &self.rest {
-            let _uncounted = Uncounted::new(BUFFER_MAX);
+            let _held = Held::<holder::Server>::new(BUFFER_MAX);
             let mut piece = Vec::with_capacity(BUFFER_MAX);
 
             for offset in range.clone().step_by(BUFFER_MAX) {

@@ -1,20 +1,34 @@
-//! The shards that a load fills, and the compression of their values while it runs.
+//! The shards that a load fills, and the memory that it may take for them.
 
-use ochre_base::{memory, pool};
+use ochre_base::ledger::{self, Response};
+use ochre_base::memory;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::compression::Window;
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
+use ochre_os::platform;
 
 use super::TempKeyspace;
+use crate::process::container;
 
 /// The share of the values' memory that a new dictionary must save. It is lower than for a running
 /// server, so that loaded data is hardly larger than it was.
 const GAIN_MIN: f64 = 0.03;
-/// About the bytes that a batch allocates and frees again. A step of a round has far fewer.
-const CHURN_BYTES: usize = 256 << 10;
+
+/// The data does not fit into the container or the machine. The sizes are in bytes.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "does not fit into memory: the server needs about {} MB for this data, but may use only {} MB. No file \
+     was changed. Give it more memory, and start it again",
+    .needed >> 20,
+    .limit >> 20
+)]
+pub(crate) struct TooLarge {
+    needed: usize,
+    limit: usize,
+}
 
 /// The live keyspace, or a temporary one.
 pub(crate) struct Destination<'a> {
@@ -31,20 +45,42 @@ impl Destination<'_> {
         }
     }
 
-    /// Compresses the keys that were stored raw, and trains a dictionary if that is due. Each loading
-    /// thread calls it after a batch, and waits: the data may fit only when it is compressed. `offset` is the position in the input.
-    pub(crate) fn keep_compressed(&self, offset: u64) {
+    /// Keeps the load within the limit of the process. Each loading thread calls it after a batch, and waits.
+    /// `offset` is the position in the input.
+    pub(crate) fn keep_limit(&self, offset: u64) -> Result<(), TooLarge> {
+        self.compress(offset);
+        if !ledger::calls_for(Response::Close) {
+            return Ok(());
+        }
+
+        // With swap space the kernel may let the load go on, and an exit would be a guess.
+        ledger::measure();
+        if ledger::deficit() == 0 || platform::free_swap().is_some_and(|bytes| bytes > 0) {
+            return Ok(());
+        }
+
+        let (loaded, limit) = (memory::counted(), ledger::size());
+        let progress = self.engine.loading.progress();
+        let data = progress.map_or(0, |it| match it.used_memory as usize {
+            stated if stated > loaded => stated,
+            _ => (loaded as f64 * it.total_bytes as f64 / it.loaded_bytes.max(1) as f64) as usize,
+        });
+        Err(TooLarge { needed: container::size_for(data.max(loaded) as u64) as usize, limit })
+    }
+
+    /// Compresses the keys that were stored raw, and trains a dictionary if that is due. The data may fit
+    /// only when it is compressed.
+    fn compress(&self, offset: u64) {
         let compression = &self.engine.shards.compression;
         if !compression.is_on() {
             return;
         }
-        pool::note_allocation(CHURN_BYTES);
         compression.cool(self, Urgency::BeforeEviction, || false);
 
         // The primary's stream piles up while a replica loads. So a replica leaves better dictionaries to
         // the background thread, until its data has taken half of the memory.
         let is_in_a_hurry = self.engine.primary_link.is_on() && compression.has_dictionary();
-        if !is_in_a_hurry || pool::spare(0) < memory::counted() {
+        if !is_in_a_hurry || memory::counted() > ledger::size() / 2 {
             compression.run_round(self, GAIN_MIN, offset);
         }
     }
@@ -55,18 +91,11 @@ impl Store for Destination<'_> {
         self.engine.shards.ids().end
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
-        // The trainer cannot reuse the free pages of this allocator, and a load leaves many.
-        crate::process::allocator::purge();
-        self.engine.host.has_room(bytes)
-    }
-
     fn window(&self) -> Window {
         Window::of(self.engine.host.now().steady_ms)
     }
 
     fn visit<R>(&self, id: ShardId, visit: impl FnMut(&mut Shard) -> R) -> Option<R> {
-        pool::note_allocation(CHURN_BYTES / 64);
         (!self.engine.is_stopping()).then(|| self.with_shard(id, visit))
     }
 }

@@ -6,6 +6,7 @@ use ochre_command::ReplyError;
 use ochre_keyspace::shard::DbIndex;
 use ochre_rdb::LoadError;
 
+use super::destination::TooLarge;
 use super::foreign::ForeignKeys;
 use super::pace::Interrupted;
 use crate::process::reason;
@@ -40,6 +41,8 @@ pub(crate) enum RdbError {
     /// FUNCTION LOAD has refused a library of the file.
     #[error("{0}")]
     Library(ReplyError),
+    #[error("it {0}")]
+    TooLarge(#[from] TooLarge),
     #[error(transparent)]
     Interrupted(#[from] Interrupted),
 }

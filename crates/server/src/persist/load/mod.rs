@@ -52,7 +52,7 @@ use self::parallel::{Feeder, Load, with_workers};
 use crate::process::log;
 
 pub(crate) use self::aside::TempKeyspace;
-pub(crate) use self::destination::Destination;
+pub(crate) use self::destination::{Destination, TooLarge};
 pub(crate) use self::error::RdbError;
 pub(crate) use self::expired::Expired;
 pub(crate) use self::format::check_format;
@@ -507,8 +507,7 @@ impl Decoder<'_> {
         self.expired.fetch_add(expired, Ordering::Relaxed);
         self.keys.fetch_add(ready.len() as u64, Ordering::Relaxed);
         self.insert(batch.db, ready)?;
-        self.destination.keep_compressed(batch.end);
-        Ok(())
+        Ok(self.destination.keep_limit(batch.end)?)
     }
 
     /// Inserts keys, locking each shard once.

@@ -225,7 +225,7 @@ fn a_small_request_cannot_take_much_memory() {
     for _ in 0..2000 {
         client.line("COMMAND DOCS");
     }
-    assert!(matches!(client.line("EXEC").items().unwrap()[1999], Value::Error(_)));
+    assert!(client.shown("EXEC").starts_with("(err) EXECABORT"));
     assert!(resident_peak(&server) < 250 * MB, "{} MB", resident_peak(&server) / MB);
 }
 

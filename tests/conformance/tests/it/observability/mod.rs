@@ -22,7 +22,7 @@ fn open_port(client: &mut Client, directive: &str) -> u16 {
 }
 
 /// The findings as text. `no-maxmemory` is left out, because the tests may run in a container.
-fn findings(client: &mut Client) -> String {
+pub(crate) fn findings(client: &mut Client) -> String {
     let reply = client.line("RECORDER FINDINGS");
     let texts = reply.items().unwrap().iter().map(ochre_testkit::line::show);
     String::from_iter(texts.filter(|text| !text.contains("no-maxmemory")))

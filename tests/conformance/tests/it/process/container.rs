@@ -10,7 +10,7 @@ const LIMITED: &[&str] = &["prlimit", "--rss=268435456:"];
 
 #[test]
 fn a_maxmemory_that_does_not_fit_is_logged() {
-    const WARNING: &str = "The kernel may kill it";
+    const WARNING: &str = "no room for large commands";
     let server = Server::ochre(&["--maxmemory", "10mb"]);
     assert!(!server.log().contains(WARNING));
     server.client().line("CONFIG SET maxmemory 1000000gb");

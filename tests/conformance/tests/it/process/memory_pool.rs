@@ -106,7 +106,8 @@ fn a_refusal_before_the_first_write_runs_nothing_and_one_after_it_closes_the_con
     let in_script = r#"EVAL "return redis.call('LRANGE', 'q', 0, -1)" 0"#;
     for read in ["LRANGE q 0 -1", "COPY q copy", in_script] {
         queue(client, &[read, "DEL q"]);
-        assert!(client.line("EXEC").items().unwrap().iter().all(lacks_memory), "{read}");
+        let reply = client.line("EXEC");
+        assert!(lacks_memory(&reply) && reply.error().unwrap().starts_with(b"EXECABORT"), "{read}");
     }
     let careless = "redis.pcall('LRANGE', 'q', 0, -1) return redis.call('DEL', 'q')";
     assert!(lacks_memory(&client.cmd(&["EVAL", careless, "0"])));
@@ -134,7 +135,8 @@ fn no_write_follows_a_refusal_that_it_may_rely_on() {
         ["PING", r#"EVAL "pcall(string.rep, 'x', 2e8) redis.call('DEL', 'q')" 0"#],
     ] {
         queue(client, &[before[0], before[1], "DEL q"]);
-        assert!(lacks_memory(&client.line("EXEC").items().unwrap()[2]), "{before:?}");
+        let reply = client.line("EXEC");
+        assert!(lacks_memory(reply.items().map_or(&reply, |items| &items[2])), "{before:?}");
         assert_eq!(client.integer("LLEN q"), 13_000);
     }
     assert_peak_below(&server, LIMIT);

@@ -12,11 +12,11 @@ use ochre_testkit::{Client, Program, Server, Value, tier};
 
 use crate::support::anonymous_peak;
 
-const MB: u64 = 1 << 20;
+pub(super) const MB: u64 = 1 << 20;
 /// The container that the documentation gives for a `maxmemory` of 48 MB.
-const CONTAINER: u64 = 78 * MB;
+pub(super) const CONTAINER: u64 = 78 * MB;
 
-fn container(bytes: u64, options: &[&str]) -> Server {
+pub(super) fn container(bytes: u64, options: &[&str]) -> Server {
     // The hard limit stays open, so that a test can raise the other one.
     let limit = format!("--rss={bytes}:unlimited");
     Server::start_behind(
@@ -66,7 +66,7 @@ fn encoded_set(key: &str, bytes: u64) -> Vec<u8> {
 }
 
 #[track_caller]
-fn assert_peak_below(server: &Server, bytes: u64) {
+pub(super) fn assert_peak_below(server: &Server, bytes: u64) {
     let peak = anonymous_peak(server);
     assert!(peak < bytes, "a peak of {} MB", peak / MB);
 }
@@ -284,7 +284,7 @@ fn a_large_reply_waits_for_those_that_are_being_sent() {
                     assert_eq!(last.error(), None);
                 });
             }
-            // The readers come first, because the server waits only briefly for a reply that nobody reads.
+            // The readers come first, because the server waits only a second for a reply that nobody reads.
             server.signal("-CONT");
         });
     }

@@ -5,7 +5,7 @@
 mod back_pressure;
 mod diskless;
 pub(crate) mod false_primary;
-mod group;
+pub(crate) mod group;
 mod lacking;
 mod link_cuts;
 mod parallel;

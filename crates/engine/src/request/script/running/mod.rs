@@ -14,7 +14,7 @@
 //! interpreter's interrupt callback then checks for a kill request. By then another thread serves
 //! the loop's other clients.
 //!
-//! **Memory.** A script that the pool preempts before its first write ends, and runs again. After a
+//! **Memory.** A script that another command preempts before its first write ends, and runs again. After a
 //! command was refused for memory, a script cannot begin to write: it might delete what it has not read.
 //!
 //! **Shutdown.** A script that still runs when the server stops commits nothing. Its changes cannot
@@ -30,10 +30,11 @@ use ochre_base::clock::Ticks;
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
 use ochre_base::token::{self, Phase, Stop, Watched};
+use ochre_command::copies::Need;
 use ochre_command::spec::{Flags, Special};
 use ochre_command::{Key, ReplyError, Result};
-use ochre_keyspace::detach::{Before, DetachedKeys};
-use ochre_keyspace::lock::{Locked, ShardId};
+use ochre_keyspace::detach::Before;
+use ochre_keyspace::lock::ShardId;
 use ochre_resp::{Output, Protocol};
 use ochre_script::resident::Job;
 use ochre_script::shebang;
@@ -47,10 +48,11 @@ use crate::cluster;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{self, Retry, Scope};
-use crate::request::commit::commit;
+use crate::request::execution::Execution;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::{Code, Local, constants, lookup};
+use crate::request::sequence::{self, HALFWAY, Part};
 use crate::request::{self, detach, replayed, run};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
@@ -102,7 +104,7 @@ pub(crate) struct Running {
     session: Box<Session>,
     /// The output of contexts that write no reply.
     scratch: Output,
-    locked: Locked<'static>,
+    execution: Execution,
     kind: Kind,
     script: ScriptState,
     gate: Gate,
@@ -126,8 +128,6 @@ pub(crate) struct Running {
     /// The state of the declared keys before the script's first write. Only for a script that is
     /// confined to these keys.
     before: Before,
-    /// Set while the keys are detached; `locked` is then the private shard.
-    detached: Option<DetachedKeys<'static>>,
 }
 
 impl Running {
@@ -137,7 +137,7 @@ impl Running {
             worker: Worker::new(cx.engine, cx.worker.index, cx.worker.lazy_free.clone(), 0),
             session: Session::new(Arc::new(ClientInfo::internal()), true),
             scratch: Output::default(),
-            locked: cx.engine.shards.lock_none(),
+            execution: Execution::without_client(cx.engine.shards.lock_none()),
             kind: Kind::Script,
             script: ScriptState::default(),
             gate: Gate::default(),
@@ -152,7 +152,6 @@ impl Running {
             was_refused: false,
             time_calls: 0,
             before: Before::default(),
-            detached: None,
         }
     }
 
@@ -222,13 +221,9 @@ pub(crate) fn run(
         cx.worker.parallel_scripts += 1;
     }
 
-    if !in_transaction {
-        token::allow_restart();
-    }
-    let start = cx.out.end();
     let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
     state.begin(cx, call);
-    state.locked = locked;
+    state.execution = Execution::begin(cx, locked, !in_transaction);
     let db = cx.session.db;
     let protocol = cx.session.protocol;
     state.swap(cx);
@@ -246,7 +241,10 @@ pub(crate) fn run(
             local.vm.run(state, function, callee, call.keys, call.args, &mut reply)
         }
         Code::Resident(library, function) => {
-            debug_assert!(state.locked.is_exclusive(), "calls of one interpreter take turns");
+            debug_assert!(
+                state.execution.locked.is_exclusive(),
+                "calls of one interpreter take turns"
+            );
             let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
             let job = Job {
                 library: Arc::clone(library),
@@ -268,14 +266,17 @@ pub(crate) fn run(
         state.session.select(db);
     }
     state.swap(cx);
-    let mut locked = std::mem::replace(&mut state.locked, engine.shards.lock_none());
+    let mut execution = std::mem::replace(
+        &mut state.execution,
+        Execution::without_client(engine.shards.lock_none()),
+    );
 
     // In Redis 7.0, a script that has read anything has read all its declared keys.
     if state.read && cx.runtime().settings.compat == Compat::Redis70 {
         for key in &keys {
-            locked.widen(key.hash);
+            execution.locked.widen(key.hash);
         }
-        tracking::remember(cx.worker, cx.session, &mut locked, &keys);
+        tracking::remember(cx.worker, cx.session, &mut execution.locked, &keys);
     }
 
     if cx.worker.is_abandoned {
@@ -285,9 +286,6 @@ pub(crate) fn run(
         cx.session.close_after_reply = true;
     }
 
-    if let Some(detached) = state.detached.take() {
-        detach::end(engine, cx.worker, &mut locked, detached);
-    }
     if let Some(watch) = state.watch.take() {
         watch.end();
         if watch.slow.is_killed() {
@@ -302,17 +300,17 @@ pub(crate) fn run(
     local.spare = state.is_small().then_some(state);
 
     if in_transaction {
-        cx.outer_locks = Some(locked);
+        execution.hand_back(cx);
     } else {
-        commit(engine, cx.worker, &mut locked, db);
-        drop(locked);
+        execution.commit(cx);
+        execution.end(cx, scope)?;
     }
 
-    if token::must_restart() && !cx.worker.is_abandoned {
-        return Err(admit::restart(cx, start, scope));
-    }
-
-    if let Done::Failed { text, counted } = done {
+    if let Done::Failed { mut text, counted } = done {
+        if token::was_denied() && token::phase() == Phase::Written && !in_transaction {
+            sequence::log_halfway(engine, &cx.session.info, "script");
+            text.extend(format!(" The script has stopped, because it {HALFWAY}.").bytes());
+        }
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
         if cx.worker.is_replaying() {
@@ -345,11 +343,11 @@ impl Running {
 
     /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
     fn may_be_elsewhere(&self, key: Key<'_>) -> bool {
-        debug_assert!(self.locked.holds(key.hash));
+        debug_assert!(self.execution.locked.holds(key.hash));
         self.worker.cluster_view.as_ref().is_some_and(|view| {
             let slot = slot_of(key.name);
             (view.migrating.contains_key(&slot) || view.importing.contains_key(&slot))
-                && self.locked.db(self.session.db, key).find(key).is_none()
+                && self.execution.locked.db(self.session.db, key).find(key).is_none()
                 && !self.has_declared(key)
         })
     }
@@ -367,17 +365,16 @@ impl Running {
         let writes = !self.script.is_read_only();
         let before = self.script.has_written.then_some(&self.before);
         detach::request_hand_off(self.engine, &self.worker);
-        self.detached =
-            detach::begin(self.engine, &self.worker, &mut self.locked, &keys, writes, before);
+        self.execution.detach(self.engine, &self.worker, &keys, writes, before);
     }
 
     /// Acquires the locks of a command's keys, or fails if the script may not take them.
     fn reach(&mut self, row: &Row, keys: &[Key<'_>]) -> Result {
         // A private shard would take any key.
-        if self.detached.is_some() && !keys.iter().all(|key| self.has_declared(*key)) {
+        if self.execution.is_detached() && !keys.iter().all(|key| self.has_declared(*key)) {
             return Err(UNDECLARED);
         }
-        if self.locked.is_exclusive() && !self.locked.holds_all() {
+        if self.execution.locked.is_exclusive() && !self.execution.locked.holds_all() {
             if handler::goes_beyond(row, keys) {
                 for id in self.engine.shards.ids() {
                     self.take_shard(id);
@@ -387,13 +384,14 @@ impl Running {
                 self.take_shard(self.engine.shards.of(key.hash));
             }
         }
-        handler::reach(&mut self.locked, row, keys)
+        handler::reach(&mut self.execution.locked, row, keys)
     }
 
     /// Locks a shard for an exclusive script, which may keep it for long.
     fn take_shard(&mut self, id: ShardId) {
-        if !self.locked.holds(u64::from(id)) && self.locked.widen(u64::from(id)) {
-            self.locked.note_numbers(id);
+        if !self.execution.locked.holds(u64::from(id)) && self.execution.locked.widen(u64::from(id))
+        {
+            self.execution.locked.note_numbers(id);
         }
     }
 
@@ -419,14 +417,14 @@ impl Running {
 
         let is_watched = request::watch::may_take_long(row) && !self.worker.is_replaying();
         let _watched = is_watched.then(|| Watched::by(self.watch().clone()));
-        let Self { engine, worker, session, locked, .. } = self;
+        let Self { engine, worker, session, execution, .. } = self;
 
         // If the script has turned replication off, the command's own effects are dropped. The
         // replicas still need its expirations.
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         let call = handler::Call { row, args, keys: &keys, may_block: false };
         let reply = out.reply(protocol);
-        let result = handler::run_data(engine, worker, session, locked, call, reply);
+        let result = handler::run_data(engine, worker, session, &mut execution.locked, call, reply);
         if let Some(kept) = kept {
             let dropped = std::mem::replace(&mut worker.work.effects, kept);
             worker.work.effects.push_expirations_of(dropped);
@@ -451,7 +449,7 @@ impl Running {
         }
 
         self.session.protocol = protocol;
-        let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
+        let held = Some(self.execution.lend_locks(self.engine));
         let now = self.worker.now;
         if row.spec.special == Special::Time {
             self.time_calls += 1;
@@ -469,7 +467,7 @@ impl Running {
         };
         let result = handler::run_nested(&mut cx, row, args);
         if let Some(locked) = cx.outer_locks.take() {
-            self.locked = locked;
+            self.execution.locked = locked;
         }
 
         self.worker.now = now;
@@ -507,17 +505,6 @@ impl Running {
         }
     }
 
-    /// Asks for the memory of a large write's copies: in the key and in the log. After
-    /// the write it would be too late, and only the script's reply could be refused.
-    fn reserve_copies(&self, args: &[&[u8]]) -> Result {
-        const LARGE_WRITE: usize = 64 << 10;
-
-        let size: usize = args.iter().map(|arg| arg.len()).sum();
-        let fits =
-            size <= LARGE_WRITE || !self.engine.log.is_on() || token::pool_has_room(2 * size);
-        if fits { Ok(()) } else { Err(Stop::Budget.into()) }
-    }
-
     /// Runs a command that has passed the gate, under the rules for a lack of memory.
     fn run_command(
         &mut self,
@@ -532,24 +519,22 @@ impl Running {
         if token::must_restart() || is_first_write && self.was_refused {
             return Err(Stop::Budget.into());
         }
+
+        // After the write it would be too late, and only the script's reply could be refused.
+        let part = Part::begin(&mut self.worker);
+        if !sequence::covers(self.engine, Need::of(&row.spec, args, None)) {
+            return Err(Stop::Budget.into());
+        }
         if writes {
-            self.reserve_copies(args)?;
             self.note_write()?;
         }
 
-        token::forget_denial();
-        self.worker.work.effects.begin_command();
-        let dirty = self.worker.work.counts.dirty;
         let result = match row.run {
             Run::Data => self.run_data(row, args, protocol, out),
             Run::Server => self.run_session(row, args, protocol, out),
         };
 
-        if result.is_err() && token::was_denied() {
-            self.was_refused = true;
-        } else {
-            handler::advance_phase(row, self.worker.work.counts.dirty != dirty);
-        }
+        self.was_refused |= part.end(&self.worker, row, || result.is_err());
         if out.has_gap() { Err(Stop::Budget.into()) } else { result }
     }
 
@@ -562,10 +547,10 @@ impl Running {
             return Err(Stop::Abandoned.into());
         }
         self.script.has_written = true;
-        if !self.is_long && !self.locked.is_exclusive() {
+        if !self.is_long && !self.execution.locked.is_exclusive() {
             // If the script turns out slow, other clients see its keys as they are now.
-            self.before.note(&self.locked, self.declared.iter().map(Key::new));
-            self.locked.note_all_numbers();
+            self.before.note(&self.execution.locked, self.declared.iter().map(Key::new));
+            self.execution.locked.note_all_numbers();
         }
         Ok(())
     }

@@ -118,7 +118,7 @@ pub(super) fn replay<R: Read + Send>(
                 ReplayError::Refused { refusal, offset }
             })?;
             engine.loading.reached(commands.before + batch.end);
-            Destination { engine, aside: None }.keep_compressed(batch.end);
+            Destination { engine, aside: None }.keep_limit(batch.end)?;
 
             if !batch.offsets.is_empty() {
                 count += batch.offsets.len() as u64;

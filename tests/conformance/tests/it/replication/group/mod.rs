@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-fn await_whole(primary: &mut Client) {
+pub(crate) fn await_whole(primary: &mut Client) {
     eventually("the group is whole", || {
         let info = text(&primary.line("INFO replication"));
         info.contains("sync_state:leader") && info.matches("state=up").count() == 3

@@ -1,0 +1,208 @@
+//! A leader, a follower, a replica and a loader each keep the limit of their container: R9.3.
+//!
+//! `ulimit -m` stands in for the container, as in [`super::pressure`].
+
+use std::process::Command;
+
+use ochre_base::rng::Rng;
+use ochre_testkit::raw::{wait_for, wait_until};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, free_port, tier};
+
+use super::pressure::{CONTAINER, MB, assert_peak_below, container};
+use super::whole_transactions::{assert_whole, transfer};
+use crate::observability::findings;
+use crate::replication::group::await_whole;
+
+/// Three full caches of 48 MB that form a group, with the leader first.
+fn group(options: &[&str]) -> Option<[Server; 3]> {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return None;
+    }
+    let ports = [(); 3].map(|()| free_port().to_string());
+    let list = ports.each_ref().map(|port| format!("127.0.0.1:{port}")).join(" ");
+    let cache = ["--maxmemory", "48mb", "--maxmemory-policy", "allkeys-lru", "--appendonly", "no"];
+    let mut nodes = ports.map(|port| {
+        container(
+            CONTAINER,
+            &[&["--port", &port, "--group-peers", &list], &cache[..], options].concat(),
+        )
+    });
+
+    let leads = |node: &Server| node.client().info("replication", "sync_state") == "leader";
+    let leader = wait_for("a node leads", || nodes.iter().position(leads));
+    nodes.swap(0, leader);
+    await_whole(&mut nodes[0].client());
+    Some(nodes)
+}
+
+/// Stores so many megabytes in values of 100 kB, which shrink to a third when they are compressed.
+fn store(client: &mut Client, prefix: &str, megabytes: usize) {
+    let mut rng = Rng::new(1);
+    let words = Vec::from_iter((0..500).map(|_| format!("{:09} ", rng.below(1_000_000_000))));
+    let text = String::from_iter((0..20_000).map(|_| words[rng.below(500) as usize].as_str()));
+    for n in 0..10 * megabytes {
+        let value = &text[rng.below(100_000) as usize..][..100_000];
+        assert_eq!(client.cmd(&["SET", &format!("{prefix}{n}"), value]).error(), None);
+    }
+}
+
+fn await_copy(leader: &Server, follower: &Server) {
+    let keys = leader.client().integer("DBSIZE");
+    wait_until("the follower has all keys", || {
+        follower.client().line("DBSIZE") == Value::Integer(keys)
+    });
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_stopped_follower_costs_the_others_no_memory_and_gets_a_snapshot() {
+    let Some(nodes) = group(&[]) else { return };
+    let client = &mut nodes[0].client();
+    store(client, "old", 55);
+    let keys = client.integer("DBSIZE");
+
+    nodes[2].signal("-STOP");
+    store(client, "new", 100);
+    assert!(client.integer("DBSIZE") > keys * 3 / 4);
+
+    nodes[2].signal("-CONT");
+    await_copy(&nodes[0], &nodes[2]);
+    nodes.iter().for_each(|node| assert_peak_below(node, CONTAINER));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn followers_compress_what_their_leader_has_compressed() {
+    let Some(nodes) = group(&["--value-compression", "yes"]) else { return };
+    store(&mut nodes[0].client(), "key", 150);
+
+    for node in &nodes {
+        await_copy(&nodes[0], node);
+        assert_peak_below(node, CONTAINER);
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_transaction_is_whole_on_all_nodes_of_a_full_group() {
+    let Some(nodes) = group(&[]) else { return };
+    let client = &mut nodes[0].client();
+    store(client, "old", 55);
+
+    assert_whole(&transfer(client, 2000, 10_000));
+    for node in &nodes {
+        await_copy(&nodes[0], node);
+        assert_eq!(node.client().integer("EXISTS debit credit"), 2);
+        assert_peak_below(node, CONTAINER);
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_replica_stops_at_its_limit_with_a_finding_and_goes_on_with_more_memory() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let replica = container(64 * MB, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    let reader = &mut replica.client();
+    reader.await_link();
+
+    store(&mut primary.client(), "key", 80);
+    wait_until("the finding", || {
+        findings(reader).contains("no memory for the writes of its primary")
+    });
+    assert_eq!(reader.integer("STRLEN key0"), 100_000);
+    assert_peak_below(&replica, 64 * MB);
+
+    let pid = replica.pid().to_string();
+    assert!(
+        Command::new("prlimit")
+            .args(["--pid", &pid, "--rss=4294967296:"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    await_copy(&primary, &replica);
+    assert_eq!(primary.client().stat("sync_full"), 1);
+    assert!(!findings(reader).contains("no memory"));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_start_that_does_not_fit_names_the_size_that_it_needs() {
+    // A machine with swap space lets the load go on.
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let has_swap =
+        !meminfo.lines().any(|line| line.starts_with("SwapFree:") && line.ends_with(" 0 kB"));
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+
+    for appendonly in ["no", "yes"] {
+        let dir = TempDir::new("too-large");
+        let options = [
+            "--appendonly",
+            appendonly,
+            "--rdbcompression",
+            "no",
+            "--auto-aof-rewrite-percentage",
+            "0",
+        ];
+        let mut first = dir.server(&options);
+        store(&mut first.client(), "key", 80);
+        first.client().ok("SAVE");
+        first.kill();
+
+        let port = free_port().to_string();
+        let mut start = Command::new("prlimit");
+        start.arg(format!("--rss={}", 64 * MB)).arg(Program::Ochre.find().unwrap());
+        start.args(["--port", &port, "--bind", "127.0.0.1"]).args(options).current_dir(dir.path());
+        if !has_swap {
+            let output = start.output().unwrap();
+            let log = String::from_utf8_lossy(&output.stdout);
+            let needed =
+                log.split_once("the server needs about ").unwrap_or_else(|| panic!("{log}")).1;
+            let needed_mb: u64 = needed.split(' ').next().unwrap().parse().unwrap();
+            assert!(!output.status.success() && (100..150).contains(&needed_mb), "{log}");
+        }
+        assert_eq!(dir.server(&options).client().integer("DBSIZE"), 800);
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn without_maxmemory_a_full_container_refuses_writes_and_takes_deletions() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let server = container(64 * MB, &["--io-threads", "1"]);
+    let client = &mut server.client();
+    let deletes = r#"EVAL "return redis.call('DEL', KEYS[1])" 1 0"#;
+    assert_eq!(client.integer(deletes), 0);
+    let value = "v".repeat(10_000);
+    let refusal = (0..7000)
+        .find_map(|n| client.cmd(&["SET", &n.to_string(), &value]).error().map(<[u8]>::to_vec));
+
+    assert!(refusal.unwrap().starts_with(b"OOM "));
+    assert!(client.integer("DBSIZE") > 4000);
+    assert_eq!(client.integer(deletes), 1);
+    assert_peak_below(&server, 64 * MB);
+
+    client.ok("FLUSHALL SYNC");
+    client.ok("SET key value");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_server_without_room_for_the_trainer_still_compresses() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let server = container(24 * MB, &["--value-compression", "yes"]);
+    let client = &mut server.client();
+    store(client, "key", 3);
+
+    wait_until("values are compressed", || client.info("cache", "compressed_values") != "0");
+    assert_peak_below(&server, 24 * MB);
+}
