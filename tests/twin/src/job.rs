@@ -21,6 +21,13 @@ const MAXMEMORY_MAX: u64 = 512 * MB;
 const VALUE_BYTES_MIN: u64 = 16;
 pub(super) const VALUE_BYTES_MAX: u64 = 32 * MB;
 
+/// The largest transaction, or command with very many arguments.
+const REQUEST_BYTES_MAX: u64 = 30 * MB;
+/// The most repetitions of a command in a transaction, or of a command's words.
+const REPEATS_MAX: u64 = 200_000;
+/// Lua cannot pass many more arguments on.
+const SCRIPT_REPEATS_MAX: u64 = 2000;
+
 /// The cost of a job, and of its parts. The unit is the time for moving one byte.
 const JOB_COST: u64 = 500 * MB;
 const COMMAND_COST: u64 = 700;
@@ -29,7 +36,7 @@ const ROUND_TRIP_COST: u64 = 14_000;
 /// The time over which the clients spread their requests, if the link to the replicas is slow.
 const SLOW_LINK_SECONDS: u64 = 4;
 
-/// Everything that happens to one server.
+/// Everything that happens to one server, or to a group that stands for one.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Job {
     pub(super) seed: u64,
@@ -64,7 +71,25 @@ pub(super) struct Job {
     /// The bytes a second that the link to a replica carries, if it is slow.
     pub(super) link_rate: Option<u64>,
     pub(super) event: Option<Event>,
+    /// Set if Ochre runs as a group of three. Redis is one server all the same.
+    pub(super) fault: Option<Fault>,
 }
+
+/// What strikes one node of a group, in the middle of the requests.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Fault {
+    /// A follower gets SIGSTOP, and goes on after the requests.
+    StopFollower,
+    /// A follower gets SIGKILL, and starts after the requests.
+    KillFollower,
+    /// A follower gets SIGKILL, and starts at once.
+    RestartFollower,
+    /// The leader gets SIGKILL, and starts after the requests. Its clients then go on with the next one.
+    KillLeader,
+}
+
+const FAULTS: [Fault; 4] =
+    [Fault::StopFollower, Fault::KillFollower, Fault::RestartFollower, Fault::KillLeader];
 
 /// One kind of request, with its data.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,13 +99,15 @@ pub(super) struct Part {
     pub(super) wrapper: Wrapper,
     pub(super) value_bytes: u64,
     pub(super) elements: u64,
+    /// The repetitions of the words in brackets, or else of the commands in a transaction.
+    pub(super) repeats: u64,
 }
 
 /// The way in which the commands of a request are sent.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Wrapper {
     Plain,
-    /// In MULTI and EXEC, after a write.
+    /// In MULTI and EXEC, between two writes that must both be stored.
     Transaction,
     /// Each through a script.
     Script,
@@ -144,6 +171,9 @@ impl Job {
     pub(super) fn of_seed(seed: u64) -> Self {
         let dice = &mut Dice(Rng::new(seed));
         let mut job = Self::draw(seed, dice);
+        if seed % 2 == 1 {
+            job.form_group(dice);
+        }
 
         let mut cuts: [Cut; 2] = [Self::halve_values, Self::halve_elements];
         dice.shuffle(&mut cuts);
@@ -202,7 +232,19 @@ impl Job {
             sync_buffer_limit: dice.size(16, 256) * MB,
             link_rate: None,
             event,
+            fault: None,
         }
+    }
+
+    /// Makes the server a full group, which has no further replica.
+    fn form_group(&mut self, dice: &mut Dice) {
+        let fault = dice.pick(&FAULTS);
+        self.fault = Some(fault);
+        self.fill_percent = 110;
+        (self.has_aof, self.has_tls, self.has_replica) = (true, false, false);
+        self.event.take_if(|it| {
+            matches!(it, Event::Restart | Event::NewReplica) || fault == Fault::KillLeader
+        });
     }
 
     fn cut_until(&mut self, fits: fn(&Self) -> bool, cuts: &[Cut]) {
@@ -246,7 +288,9 @@ impl Job {
     fn halve_requests(&mut self) -> bool {
         let Some(part) = self.parts.iter_mut().max_by_key(|part| part.cost()) else { return false };
         let is_whole = part.operation.0 == Extent::Whole;
-        (is_whole && halve(&mut part.elements, 1)) || halve(&mut part.value_bytes, VALUE_BYTES_MIN)
+        (is_whole && halve(&mut part.elements, 1))
+            || halve(&mut part.repeats, 1)
+            || halve(&mut part.value_bytes, VALUE_BYTES_MIN)
     }
 
     fn halve_clients(&mut self) -> bool {
@@ -305,6 +349,11 @@ impl Job {
         self.connections() * (connection_bytes + self.pipeline * bytes)
     }
 
+    /// The bytes of the largest request.
+    pub(super) fn largest_request(&self) -> u64 {
+        self.largest(Part::request_bytes)
+    }
+
     fn largest(&self, of: fn(&Part) -> u64) -> u64 {
         self.parts.iter().map(of).max().unwrap_or(0)
     }
@@ -346,15 +395,28 @@ impl Part {
     fn draw(dice: &mut Dice) -> Self {
         let weighted = SHAPES.iter().flat_map(|shape| (0..shape.weight).map(move |_| shape));
         let shape = dice.pick(&Vec::from_iter(weighted));
-        let wrappers =
-            [Wrapper::Plain, Wrapper::Plain, Wrapper::Plain, Wrapper::Transaction, Wrapper::Script];
-        Self {
+        let wrappers = [Wrapper::Plain, Wrapper::Plain, Wrapper::Transaction, Wrapper::Script];
+        let mut part = Self {
             shape,
             operation: dice.pick(&Vec::from_iter(shape.operations)),
             wrapper: dice.pick(&wrappers),
             value_bytes: dice.size(VALUE_BYTES_MIN, VALUE_BYTES_MAX),
             elements: if shape.add.is_empty() { 1 } else { dice.size(1, 1_000_000) },
+            repeats: 1,
+        };
+
+        if part.has_brackets() || (part.wrapper == Wrapper::Transaction && !dice.one_in(3)) {
+            let most =
+                if part.wrapper == Wrapper::Script { SCRIPT_REPEATS_MAX } else { REPEATS_MAX };
+            part.value_bytes = dice.size(VALUE_BYTES_MIN, 100 << 10);
+            part.repeats =
+                (dice.size(100 << 10, REQUEST_BYTES_MAX) / part.request_bytes()).clamp(1, most);
         }
+        part
+    }
+
+    pub(super) fn has_brackets(&self) -> bool {
+        self.operation.1.contains('[')
     }
 
     /// The memory of all elements, and at least that of one value.
@@ -366,15 +428,18 @@ impl Part {
     fn request_bytes(&self) -> u64 {
         let template = self.operation.1;
         let wrapping = if self.wrapper == Wrapper::Plain { 0 } else { 60 };
-        (50 + wrapping) * command_count(template) + value_count(template) * self.value_bytes
+        let framing =
+            if self.has_brackets() { 30 } else { (50 + wrapping) * command_count(template) };
+        self.repeats * (framing + value_count(template) * self.value_bytes)
     }
 
     fn reply_bytes(&self) -> u64 {
-        match self.operation.0 {
-            Extent::Nothing => 0,
-            Extent::One => self.value_bytes,
-            Extent::Whole => self.data_bytes(),
-        }
+        self.repeats
+            * match self.operation.0 {
+                Extent::Nothing => 0,
+                Extent::One => self.value_bytes,
+                Extent::Whole => self.data_bytes(),
+            }
     }
 
     fn cost(&self) -> u64 {
@@ -386,7 +451,9 @@ impl Part {
         };
         let visited = if self.operation.0 == Extent::Whole { self.elements } else { 0 };
         let visits = visited * 3 * self.shape.element_bytes;
-        commands * COMMAND_COST + visits + self.request_bytes() + self.reply_bytes()
+        self.repeats * (commands * COMMAND_COST + visits)
+            + self.request_bytes()
+            + self.reply_bytes()
     }
 }
 
@@ -438,9 +505,12 @@ impl fmt::Display for Job {
         }
 
         write!(f, "; {} requests of", self.requests)?;
-        for Part { shape, operation, wrapper, value_bytes, elements } in &self.parts {
+        for Part { shape, operation, wrapper, value_bytes, elements, repeats } in &self.parts {
             let value = Bytes(*value_bytes);
             write!(f, " `{}` ({wrapper:?}, {}, {elements} x {value})", operation.1, shape.name)?;
+            if *repeats > 1 {
+                write!(f, " repeated {repeats} times")?;
+            }
         }
 
         write!(f, "; {} clients, pipeline {}", self.clients, self.pipeline)?;
@@ -461,6 +531,9 @@ impl fmt::Display for Job {
         ];
         for (_, name) in features.iter().filter(|(is_on, _)| *is_on) {
             write!(f, "; {name}")?;
+        }
+        if let Some(fault) = self.fault {
+            write!(f, "; group with {fault:?}")?;
         }
         if let Some(event) = self.event {
             write!(f, "; event {event:?}")?;
@@ -513,6 +586,14 @@ mod tests {
         }
         for operation in SHAPES.iter().flat_map(|shape| shape.operations) {
             assert!(parts.iter().any(|part| part.operation == operation), "{operation:?}");
+        }
+        for has_brackets in [false, true] {
+            let is_huge =
+                |it: &&Part| it.has_brackets() == has_brackets && it.request_bytes() > 24 * MB;
+            assert!(parts.iter().any(|it| is_huge(it) && it.repeats > 1000), "{has_brackets}");
+        }
+        for fault in FAULTS {
+            assert!(jobs.iter().any(|job| job.fault == Some(fault) && job.has_compression));
         }
         for event in EVENTS {
             assert!(jobs.iter().any(|job| job.event == Some(event) && job.link_rate.is_some()));

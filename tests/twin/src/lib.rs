@@ -2,7 +2,8 @@
 //!
 //! A seed chooses a `job` from independent dimensions, so no job is written for a known fault. The
 //! job runs on Redis and then on Ochre, with each server in a real control group, and the
-//! `verdict` compares the two. `--from` and `--count` select the seeds. The run needs root.
+//! `verdict` compares the two. With an odd seed, Ochre is a full group of three of which one node fails.
+//! `--from` and `--count` select the seeds. The run needs root.
 //!
 //! A seed fixes the requests, but not the schedule. So if Ochre fails, Redis runs the job again, and
 //! whatever happens to Redis in any of its runs is allowed to Ochre. Ochre gets no second try.
@@ -10,6 +11,7 @@
 #![expect(clippy::disallowed_methods, reason = "the test runs real processes in real time")]
 
 mod clients;
+mod group;
 mod job;
 mod link;
 pub mod measure;
@@ -124,6 +126,7 @@ fn compare(input: &Input<'_>, ochre: Side<'_>, redis: Side<'_>) -> Result<Option
         }
         comparison.redis.allow(run::run(input, redis)?);
     }
-    // A crash is a fault whatever Redis does.
-    Ok((comparison.ochre.has_crashed || !comparison.redis.has_died()).then_some(comparison))
+    // A crash and half a transaction are faults whatever Redis does.
+    Ok((comparison.ochre.has_crashed || comparison.ochre.is_torn || !comparison.redis.has_died())
+        .then_some(comparison))
 }

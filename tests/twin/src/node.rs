@@ -22,7 +22,7 @@ pub(super) enum Side<'a> {
     Redis(&'a Program),
 }
 
-/// A primary or a replica.
+/// A primary, a replica, or a node of a group.
 pub(super) struct Node<'a> {
     /// `None` if the server has ended during its start. It is dropped before its group.
     server: Mutex<Option<Server>>,
@@ -36,18 +36,23 @@ pub(super) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Starts an empty primary with the settings of a job.
+    /// Starts an empty server with the settings of a job. `peers` are the ports of its group, if it has one.
     pub(super) fn start(
         job: &Job,
         side: Side<'a>,
         group: Option<ControlGroup>,
         certificate: &Certificate,
+        port: u16,
+        peers: &[u16],
     ) -> Result<Self> {
-        let port = free_port();
         let public_port = if job.has_tls { free_port() } else { port };
         let mut options = vec!["--port".to_owned(), port.to_string()];
         for (name, value) in settings(job, side) {
             options.extend([format!("--{name}"), value]);
+        }
+        if !peers.is_empty() {
+            options.push("--group-peers".to_owned());
+            options.extend(peers.iter().map(|port| format!("127.0.0.1:{port}")));
         }
         if job.has_tls {
             options.extend(certificate.server_options(public_port));
@@ -88,7 +93,25 @@ impl<'a> Node<'a> {
         if exit_code != Some(0) {
             return false;
         }
+        self.start_again()
+    }
 
+    /// Ends the server by SIGKILL.
+    pub(super) fn kill(&self) {
+        self.server().iter_mut().for_each(Server::kill);
+    }
+
+    /// Sends a signal such as `-STOP`, unless the server has ended.
+    pub(super) fn signal(&self, name: &str) {
+        if let Some(server) = self.server().as_mut()
+            && server.is_alive()
+        {
+            server.signal(name);
+        }
+    }
+
+    /// Starts a server that has ended. Returns false if that fails or takes too long.
+    pub(super) fn start_again(&self) -> bool {
         // The start panics if the kernel kills the server before its first reply.
         *self.server() = catch_unwind(AssertUnwindSafe(|| self.spawn())).ok();
         self.await_loading()

@@ -32,7 +32,7 @@ const MEASURES: [Measure; 5] = [
 
 const NOTES: &str = "The aim for memory is 1.2 times Redis' peak and 20 MB, on the primary and on the replica. The aim for the lag is \
     twice Redis' and 32 MB.\nMemory is the anonymous memory of the control group. CPU time is that of the primary and its \
-    children, for one reply.\nIn some seeds the two do other work. Only Ochre compresses values, builds an index, or undoes a \
+    children, for one reply.\nIn some seeds the two do other work. Only Ochre runs as a group, compresses values, builds an index, or undoes a \
     flush, while Redis gets the flushed data again from a client. And Redis may refuse a quarter of the commands more than Ochre.";
 
 /// Prints the result of one seed; `None` stands for a seed that does not count.
@@ -62,6 +62,7 @@ fn summary(outcome: &Outcome) -> String {
         format!("{} replies", outcome.tally.replies),
         format!("CPU {:.2} s", outcome.cpu_ns as f64 / 1e9),
         format!("peak {} MB", outcome.peak_bytes / MB),
+        format!("{} MB left after {} evictions", outcome.data_bytes / MB, outcome.evicted_keys),
     ];
     if outcome.replica_peak_bytes > 0 {
         facts.push(format!("replica {} MB", outcome.replica_peak_bytes / MB));

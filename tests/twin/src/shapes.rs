@@ -11,6 +11,8 @@
 //! | `{e}` | the number of elements |
 //! | `{x}` | an expiry, if the policy evicts only keys that have one |
 //!
+//! The words in `[...]` are repeated, each time for another element and number.
+//!
 //! Writes keep the size of a shape. Only `cache` adds keys, which the policy may evict.
 
 use Extent::{Nothing, One, Whole};
@@ -64,6 +66,7 @@ pub(super) const SHAPES: &[Shape] = &[
             Operation(Nothing, "SET c:{n} {v} PX 100"),
             Operation(Nothing, "SET c:{n} {v}{x};APPEND c:{n} {v}"),
             Operation(One, "SET c:{n} {v}{x};GET c:{n}"),
+            Operation(Nothing, "MSET [c:{n} {v}]"),
         ],
         ..PLAIN
     },
@@ -77,6 +80,8 @@ pub(super) const SHAPES: &[Shape] = &[
             Operation(One, "MGET s:{i} absent"),
             Operation(One, "GETRANGE s:{i} 1 -1"),
             Operation(One, "SET s:{i} {v} GET"),
+            Operation(One, "MGET [s:{i}]"),
+            Operation(Nothing, "DEL [absent:{n}]"),
         ],
         ..PLAIN
     },
@@ -104,6 +109,7 @@ pub(super) const SHAPES: &[Shape] = &[
             Operation(Whole, "LRANGE list 0 -1"),
             Operation(Whole, "RPUSH list {v};LRANGE list 0 -1;LTRIM list 1 -1"),
             Operation(Whole, "DUMP list"),
+            Operation(Nothing, "RPUSH list [{v}];LTRIM list -{e} -1"),
         ],
         ..PLAIN
     },
@@ -113,6 +119,7 @@ pub(super) const SHAPES: &[Shape] = &[
         add: "HSET hash {i} {v}",
         operations: &[
             Operation(Nothing, "HSET hash {i} {v}"),
+            Operation(Nothing, "HSET hash [{i} {v}]"),
             Operation(One, "HGET hash {i};MEMORY USAGE hash"),
             Operation(Whole, "HGETALL hash"),
             Operation(Whole, "COPY hash hash:copy REPLACE"),
@@ -148,6 +155,7 @@ pub(super) const SHAPES: &[Shape] = &[
         element_bytes: 120,
         operations: &[
             Operation(Nothing, "ZADD zset {n} {i}{c}"),
+            Operation(Nothing, "ZADD zset [{n} {i}{c}]"),
             Operation(One, "ZRANGE zset {i} +inf BYSCORE LIMIT 0 1;MEMORY USAGE zset"),
             Operation(Whole, "ZRANGE zset 0 -1 WITHSCORES"),
             Operation(Whole, "ZUNIONSTORE zset:copy 2 zset absent"),

@@ -14,6 +14,8 @@ use super::MB;
 use super::job::{Event, Job, VALUE_BYTES_MAX, Wrapper};
 
 const DIGITS: usize = 8;
+/// The hash in which each transaction counts its first write and its last one. It can only be evicted whole.
+pub(super) const BALANCE: &str = "balance";
 
 /// A value begins at a random place in this many bytes of the corpus.
 const VARIETY_BYTES: usize = MB as usize;
@@ -76,7 +78,7 @@ impl Tapes {
         let count_of = |percent| job.maxmemory * percent / 100 / (job.fill_value_bytes + 40);
         let percent = if job.event == Some(Event::Import) { 110 } else { job.fill_percent };
         let text = format!("SET fill:{{i}} {{v}}{expiry}");
-        let template = Template::new(&text, Wrapper::Plain, job.fill_value_bytes);
+        let template = Template::new(&text, Wrapper::Plain, job.fill_value_bytes, 1);
         let mut strings = Tape::default();
         writer.add_elements(&mut strings, &template, count_of(percent));
 
@@ -135,34 +137,54 @@ impl Tape {
 struct Template {
     bytes: Vec<u8>,
     commands: u64,
-    /// The offset and the letter of each field. The module `shapes` lists the letters.
-    fields: Vec<(usize, u8)>,
+    /// The offset, the letter and the repetition of each field. The module `shapes` lists the letters.
+    fields: Vec<(usize, u8, u64)>,
     value_bytes: usize,
+    repeats: u64,
 }
 
 impl Template {
-    fn new(text: &str, wrapper: Wrapper, value_bytes: u64) -> Self {
+    fn new(text: &str, wrapper: Wrapper, value_bytes: u64, repeats: u64) -> Self {
         let value_bytes = value_bytes as usize;
-        let mut template = Self { bytes: Vec::new(), commands: 0, fields: Vec::new(), value_bytes };
-        let text = match wrapper {
-            Wrapper::Transaction => format!("MULTI;INCR transactions;{text};EXEC"),
-            Wrapper::Plain | Wrapper::Script => text.to_owned(),
+        let mut template =
+            Self { bytes: Vec::new(), commands: 0, fields: Vec::new(), value_bytes, repeats };
+        let before = if wrapper == Wrapper::Script {
+            &["EVAL", "return redis.call(unpack(ARGV))", "0"][..]
+        } else {
+            &[]
         };
-        let script = ["EVAL", "return redis.call(unpack(ARGV))", "0"];
-        let before = if wrapper == Wrapper::Script { &script[..] } else { &[] };
 
-        for command in text.split_terminator(';') {
-            let words = Vec::from_iter(before.iter().copied().chain(command.split(' ')));
-            template.bytes.extend(format!("*{}\r\n", words.len()).as_bytes());
-            for word in words {
-                template.add_word(word);
-            }
-            template.commands += 1;
+        if wrapper == Wrapper::Transaction {
+            template.add_commands(&[], &format!("MULTI;HINCRBY {BALANCE} debit 1"), 0);
+        }
+        for repetition in 0..if text.contains('[') { 1 } else { repeats } {
+            template.add_commands(before, text, repetition);
+        }
+        if wrapper == Wrapper::Transaction {
+            template.add_commands(&[], &format!("HINCRBY {BALANCE} credit 1;EXEC"), 0);
         }
         template
     }
 
-    fn add_word(&mut self, mut word: &str) {
+    /// Adds commands, each after the words `before`.
+    fn add_commands(&mut self, before: &[&str], text: &str, repetition: u64) {
+        for command in text.split_terminator(';') {
+            let (once, repeated) = command.split_once(" [").unwrap_or((command, ""));
+            let once = before.iter().copied().chain(once.split(' ')).map(|word| (word, repetition));
+            let repeated = repeated.trim_end_matches(']').split_terminator(' ');
+            let repeats = if command.contains('[') { self.repeats } else { 0 };
+            let repeated = (0..repeats).flat_map(|at| repeated.clone().map(move |word| (word, at)));
+
+            let words = Vec::from_iter(once.chain(repeated));
+            self.bytes.extend(format!("*{}\r\n", words.len()).as_bytes());
+            for (word, repetition) in words {
+                self.add_word(word, repetition);
+            }
+            self.commands += 1;
+        }
+    }
+
+    fn add_word(&mut self, mut word: &str, repetition: u64) {
         let mut bytes = Vec::new();
         let mut fields = Vec::new();
         while let Some((before, rest)) = word.split_once('{') {
@@ -176,7 +198,8 @@ impl Template {
         bytes.extend_from_slice(word.as_bytes());
 
         self.bytes.extend(format!("${}\r\n", bytes.len()).as_bytes());
-        self.fields.extend(fields.iter().map(|(at, letter)| (self.bytes.len() + at, *letter)));
+        self.fields
+            .extend(fields.iter().map(|(at, letter)| (self.bytes.len() + at, *letter, repetition)));
         self.bytes.extend_from_slice(&bytes);
         self.bytes.extend_from_slice(b"\r\n");
     }
@@ -193,13 +216,14 @@ impl Writer<'_> {
         let mut tape = Tape::default();
         for part in &job.parts {
             for (text, count) in [(part.shape.create, 1), (part.shape.add, part.elements)] {
-                let template = Template::new(text, Wrapper::Plain, part.value_bytes);
+                let template = Template::new(text, Wrapper::Plain, part.value_bytes, 1);
                 self.add_elements(&mut tape, &template, if text.is_empty() { 0 } else { count });
             }
         }
 
         if job.event == Some(Event::IndexBuild) {
-            let template = Template::new("HSET doc:{i} body {v} number {i}", Wrapper::Plain, 400);
+            let template =
+                Template::new("HSET doc:{i} body {v} number {i}", Wrapper::Plain, 400, 1);
             let mut writer = Writer { values: text, rng: self.rng.clone() };
             writer.add_elements(&mut tape, &template, (job.maxmemory / 8000).min(20_000));
         }
@@ -210,14 +234,19 @@ impl Writer<'_> {
         let mut tape = Tape::default();
         let templates = Vec::from_iter(job.parts.iter().map(|part| {
             let text = part.operation.1.replace("{e}", &part.elements.to_string());
-            Template::new(&text.replace("{x}", expiry), part.wrapper, part.value_bytes)
+            Template::new(
+                &text.replace("{x}", expiry),
+                part.wrapper,
+                part.value_bytes,
+                part.repeats,
+            )
         }));
 
         // The cache has evicted the first keys when a tape of this size starts again.
         let bytes_max = job.maxmemory as usize * 5 / 4;
         for (part, template) in job.parts.iter().zip(&templates).cycle() {
             let element = self.rng.below(part.elements);
-            self.add(&mut tape, template, element);
+            self.add(&mut tape, template, element, part.elements);
             if tape.len() >= job.requests || tape.bytes.len() >= bytes_max {
                 break;
             }
@@ -235,21 +264,21 @@ impl Writer<'_> {
     fn add_elements(&mut self, tape: &mut Tape, template: &Template, count: u64) {
         tape.bytes.reserve(template.bytes.len() * count as usize);
         for element in 0..count {
-            self.add(tape, template, element);
+            self.add(tape, template, element, count);
         }
     }
 
-    fn add(&mut self, tape: &mut Tape, template: &Template, element: u64) {
+    fn add(&mut self, tape: &mut Tape, template: &Template, element: u64, elements: u64) {
         let start = tape.bytes.len();
         let request = tape.len();
         tape.bytes.extend_from_slice(&template.bytes);
 
-        for &(at, letter) in &template.fields {
+        for &(at, letter, repetition) in &template.fields {
             let field = &mut tape.bytes[start + at..];
             let size = template.value_bytes;
             match letter {
-                b'i' => write_number(field, element),
-                b'n' => write_number(field, request),
+                b'i' => write_number(field, (element + repetition) % elements),
+                b'n' => write_number(field, request * template.repeats + repetition),
                 b'c' => field[..size].copy_from_slice(&self.values[..size]),
                 _ => {
                     let from = self.rng.below(VARIETY_BYTES as u64) as usize;
@@ -282,12 +311,35 @@ mod tests {
     fn a_batch_has_the_filled_templates_and_ends_with_the_tape() {
         let mut writer = Writer { values: b"abc", rng: Rng::new(0) };
         let mut tape = Tape::default();
-        writer.add_elements(&mut tape, &Template::new("SADD s {i}{c};PING", Wrapper::Plain, 3), 3);
+        writer.add_elements(
+            &mut tape,
+            &Template::new("SADD s {i}{c};PING", Wrapper::Plain, 3, 1),
+            3,
+        );
 
         let mut expected = Vec::new();
         push_command(&mut expected, &["SADD", "s", "10000002abc"]);
         push_command(&mut expected, &["PING"]);
         let batch = tape.batch(5, 10);
         assert_eq!((batch.bytes, batch.requests, batch.replies), (&expected[..], 1, 2));
+    }
+
+    #[test]
+    fn words_in_brackets_are_repeated_and_so_are_the_commands_of_a_transaction() {
+        let text = |template: &str, wrapper| {
+            let mut tape = Tape::default();
+            let mut writer = Writer { values: b"", rng: Rng::new(0) };
+            writer.add(&mut tape, &Template::new(template, wrapper, 0, 2), 4, 5);
+            let text = String::from_utf8(tape.bytes).unwrap();
+            Vec::from_iter(text.lines().filter(|it| !it.starts_with(['*', '$']))).join(" ")
+        };
+        assert_eq!(
+            text("HSET h [{i} {n}];PING", Wrapper::Plain),
+            "HSET h 10000004 10000000 10000000 10000001 PING"
+        );
+        assert_eq!(
+            text("GET {n}", Wrapper::Transaction),
+            "MULTI HINCRBY balance debit 1 GET 10000000 GET 10000001 HINCRBY balance credit 1 EXEC"
+        );
     }
 }

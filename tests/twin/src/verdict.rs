@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::MB;
 use super::clients::{NO_MEMORY, Tally};
-use super::job::{Event, Job};
+use super::job::{Bytes, Event, Job};
 
 /// The measurements of one run.
 #[derive(Debug, Default, Clone)]
@@ -21,6 +21,11 @@ pub(super) struct Outcome {
     pub(super) killed: BTreeSet<&'static str>,
     /// Whether a server has ended for another reason.
     pub(super) has_crashed: bool,
+    /// Whether a server has stored the first write of a transaction without its last one.
+    pub(super) is_torn: bool,
+    pub(super) evicted_keys: u64,
+    /// The memory that the primary uses in the end.
+    pub(super) data_bytes: u64,
     /// The counts of all clients. Its replies are only those to the job's own requests.
     pub(super) tally: Tally,
     /// The job's own commands that were refused for a lack of memory.
@@ -56,6 +61,7 @@ impl Outcome {
         self.has_crashed |= other.has_crashed;
         self.unfinished.extend(other.unfinished);
         self.refused = self.refused.max(other.refused);
+        self.evicted_keys = self.evicted_keys.max(other.evicted_keys);
         self.full_syncs = self.full_syncs.max(other.full_syncs);
         self.tally.closed = self.tally.closed.max(other.tally.closed);
         self.tally.has_stalled |= other.tally.has_stalled;
@@ -68,6 +74,8 @@ impl Outcome {
 pub(super) enum Failure {
     Killed { role: &'static str },
     Crashed,
+    Torn,
+    Evicted { left: u64, redis: u64 },
     Errors { kind: String, count: u64 },
     Closed { count: u64 },
     FullSyncs { ochre: u64, redis: u64 },
@@ -80,6 +88,10 @@ impl fmt::Display for Failure {
         match self {
             Self::Killed { role } => write!(f, "the kernel killed the {role}"),
             Self::Crashed => write!(f, "a server crashed"),
+            Self::Torn => write!(f, "a transaction is half stored"),
+            Self::Evicted { left, redis } => {
+                write!(f, "eviction left {} instead of {}", Bytes(*left), Bytes(*redis))
+            }
             Self::Errors { kind, count } => write!(f, "{count} errors `{kind}`"),
             Self::Closed { count } => write!(f, "{count} closed connections"),
             Self::FullSyncs { ochre, redis } => {
@@ -108,7 +120,10 @@ impl Comparison {
             return killed.chain(ochre.has_crashed.then_some(Failure::Crashed)).collect();
         }
 
-        let mut failures = Vec::new();
+        let mut failures = Vec::from_iter(ochre.is_torn.then_some(Failure::Torn));
+        if self.has_evicted_far_more() {
+            failures.push(Failure::Evicted { left: ochre.data_bytes, redis: redis.data_bytes });
+        }
         for (kind, &count) in &ochre.tally.errors {
             // The server names the limit that it has met, but to a client both are the same refusal.
             let is_as_rare = kind == NO_MEMORY && (1..=redis.refused).contains(&ochre.refused);
@@ -119,7 +134,9 @@ impl Comparison {
         if ochre.tally.closed > 0 && redis.tally.closed == 0 {
             failures.push(Failure::Closed { count: ochre.tally.closed });
         }
-        if ochre.full_syncs > redis.full_syncs && !self.has_longer_stream() {
+        // The failed node of a group may need a snapshot.
+        let allowed_syncs = redis.full_syncs + u64::from(self.job.fault.is_some());
+        if ochre.full_syncs > allowed_syncs && !self.has_longer_stream() {
             failures.push(Failure::FullSyncs { ochre: ochre.full_syncs, redis: redis.full_syncs });
         }
         if ochre.tally.has_stalled && !redis.tally.has_stalled {
@@ -128,6 +145,16 @@ impl Comparison {
         let steps = ochre.unfinished.difference(&redis.unfinished);
         failures.extend(steps.map(|step| Failure::Unfinished { step }));
         failures
+    }
+
+    /// Whether Ochre has evicted more keys, and so lacks a quarter of `maxmemory` that Redis has filled.
+    fn has_evicted_far_more(&self) -> bool {
+        let Self { job, ochre, redis } = self;
+        // A follower needs one more copy of a request.
+        let allowance =
+            job.maxmemory / 4 + if job.fault.is_some() { job.largest_request() } else { 0 };
+        ochre.evicted_keys > redis.evicted_keys
+            && ochre.data_bytes + allowance < redis.data_bytes.min(job.maxmemory)
     }
 
     /// Whether Ochre has taken a quarter of the commands more than Redis. No replica can keep up with
@@ -139,7 +166,10 @@ impl Comparison {
     /// Whether both servers have done the same work, so that their CPU times say which is cheaper.
     pub(super) fn is_same_work(&self) -> bool {
         let is_only_ochres = matches!(self.job.event, Some(Event::IndexBuild | Event::Undo));
-        !self.job.has_compression && !is_only_ochres && !self.has_longer_stream()
+        !self.job.has_compression
+            && self.job.fault.is_none()
+            && !is_only_ochres
+            && !self.has_longer_stream()
     }
 
     /// Whether the job passes only because Redis has refused commands for a lack of memory.
@@ -157,7 +187,12 @@ impl Comparison {
     /// replica, it is the larger of the two shares.
     pub(super) fn memory_share(&self) -> f64 {
         let share = |ochre: u64, redis: u64| ochre as f64 / (redis * 6 / 5 + 20 * MB) as f64;
-        let of_replica = share(self.ochre.replica_peak_bytes, self.redis.replica_peak_bytes);
+        let theirs = if self.job.fault.is_some() {
+            self.redis.peak_bytes
+        } else {
+            self.redis.replica_peak_bytes
+        };
+        let of_replica = share(self.ochre.replica_peak_bytes, theirs);
         share(self.ochre.peak_bytes, self.redis.peak_bytes).max(of_replica)
     }
 
@@ -224,6 +259,18 @@ mod tests {
             [Failure::FullSyncs { ochre: 2, redis: 1 }]
         );
         assert!(compared(ochre(3), redis(29)).is_excused());
+    }
+
+    #[test]
+    fn half_a_transaction_and_an_emptied_cache_are_failures() {
+        let maxmemory = Job::of_seed(0).maxmemory;
+        let cache =
+            |evicted_keys, data_bytes| Outcome { evicted_keys, data_bytes, ..Outcome::default() };
+        let failures = |ochre| compared(ochre, cache(100, maxmemory)).failures();
+
+        assert_eq!(failures(Outcome { is_torn: true, ..cache(0, 0) }), [Failure::Torn]);
+        assert_eq!(failures(cache(101, MB)), [Failure::Evicted { left: MB, redis: maxmemory }]);
+        assert_eq!(failures(cache(900, maxmemory / 8 * 7)), []);
     }
 
     #[test]
