@@ -24,6 +24,7 @@ mod operator;
 mod peers;
 pub mod plan;
 pub mod planted;
+mod pressure;
 mod primary_port;
 pub mod report;
 pub mod run;

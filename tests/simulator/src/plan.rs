@@ -125,6 +125,8 @@ pub(crate) struct Plan {
     /// The settings of each server. Servers have the lowest node numbers, and sentinels come after
     /// them.
     pub(crate) servers: Vec<Server>,
+    /// The bytes of memory of each server.
+    pub(crate) memories: Vec<usize>,
     pub(crate) sentinels: Range<NodeId>,
     /// The number of primaries at the beginning, which are the first servers.
     pub(crate) shards: usize,
@@ -218,6 +220,7 @@ impl Plan {
                 is_traced: false,
             },
             servers: choose_servers(servers, dice),
+            memories: Vec::new(),
             sentinels: servers..servers + sentinels,
             shards,
             node_timeout: seconds(dice.pick(&[2, 2, 5])),
@@ -292,6 +295,11 @@ impl Plan {
             Topology::Sentinel => Order::Force,
             _ => Order::Promote,
         });
+    }
+
+    /// Whether the servers have little memory.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.memories.iter().any(|bytes| *bytes < crate::pressure::AMPLE)
     }
 
     pub(crate) fn nodes(&self) -> Range<NodeId> {

@@ -4,7 +4,7 @@ use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::plan::Topology::{self, Cluster, Replicas, Sentinel};
 use crate::plan::{Plan, Setting, has_primary_port, is_crowded};
-use crate::{kubernetes, search, seconds};
+use crate::{kubernetes, pressure, search, seconds};
 
 /// A fault, a topology that has it, the rules by which random seeds find it, and the seed at which a
 /// search last found it. The next search begins there, and goes on if that history has changed.
@@ -22,6 +22,7 @@ pub const PLANTED: &[Planted] = &[
     ("WaitOutLostElection", Cluster, &["protection"], 18396),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
+    ("NeverAsk", Replicas, &["memory"], 1),
     ("RunOnReplica", Replicas, &["primary-port"], 42),
     ("VoteTwice", Sentinel, &["vote", "majority"], 1233),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
@@ -117,6 +118,7 @@ pub fn may_show(fault: &str, seed: u64) -> bool {
             plan.servers.iter().any(|server| server.is_misconfigured)
         }
         "NoSlotCheck" | "NoFreeze" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
+        "NeverAsk" => pressure::memory_of(&plan)[0] < pressure::AMPLE,
         "RunOnReplica" => has_primary_port(seed),
         "StaleOffsets" => is_crowded(seed) && has_only(&[Fault::Isolation]),
         "SkipLeasePings" => is_crowded(seed) && plan.shards > 1,

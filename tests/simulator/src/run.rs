@@ -25,8 +25,8 @@ use crate::plan::{PASSWORD, Plan, Setting};
 use crate::report::{Detail, Report};
 use crate::world::{NodeId, World, host};
 use crate::{
-    checks, heavy_load, kubernetes, millis, operator, peers, primary_port, search, seconds,
-    workload,
+    checks, heavy_load, kubernetes, millis, operator, peers, pressure, primary_port, search,
+    seconds, workload,
 };
 
 /// The time from the end of the last fault in which all nodes must agree and serve.
@@ -64,6 +64,7 @@ pub fn run(seed: u64, setting: Setting, planted: Option<&'static str>, detail: D
         Setting::Kubernetes => kubernetes::adapt(&mut plan, &mut dice),
         Setting::GroupPeers => peers::adapt(&mut plan, &mut dice),
     }
+    plan.memories = pressure::memory_of(&plan);
     plan.system.is_traced = detail == Detail::Trace;
     let world = World::begin(plan.system.clone());
     let restarts = Mutex::new(vec![Restart::default(); plan.nodes().len()]);
@@ -117,6 +118,7 @@ impl Run {
         }
 
         for node in self.plan.server_nodes() {
+            self.world.simulation.set_memory(host(node), self.plan.memories[node]);
             self.add(node, &self.plan.server_file(node), dice);
         }
         let assembled = operator::assemble(self, dice);
@@ -197,6 +199,9 @@ impl Run {
         if crate::compression::is_in(self.plan.system.seed) {
             clients.push(self.spawn(dice, crate::compression::switch));
             clients.push(self.spawn(dice, crate::compression::use_values));
+        }
+        if self.plan.is_tight() {
+            clients.push(self.spawn(dice, pressure::press));
         }
         let Some(kubernetes) = self.plan.kubernetes else { return clients };
 

@@ -96,7 +96,7 @@ struct Node {
 }
 
 /// Simulated process 0 is the simulator itself.
-fn process_of(life: LifeId) -> ProcessId {
+pub(crate) fn process_of(life: LifeId) -> ProcessId {
     life + 1
 }
 

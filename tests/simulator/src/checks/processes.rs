@@ -1,4 +1,4 @@
-//! A process ends only for a reason, and SIGTERM ends it in time.
+//! A process ends only for a reason, SIGTERM ends it in time, and it stays within its memory.
 
 use ochre_base::trace::Trace;
 use ochre_os::process::SIGABRT;
@@ -8,10 +8,17 @@ use super::Verdict;
 use crate::history::{Cause, History, Life, Role, Trouble, before, is};
 use crate::plan::{Plan, Topology};
 use crate::seconds;
+use crate::world::process_of;
 
 pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
-    for life in &history.lives {
+    for (id, life) in history.lives.iter().enumerate() {
         let node = life.node;
+        let peak = ochre_base::memory::peak_of(process_of(id));
+        if let Some(memory) = plan.memories.get(node).filter(|memory| peak > **memory) {
+            let text = format!("node {node} has taken {peak} bytes of its {memory}");
+            verdict.broken("memory", life.span.start, text);
+        }
+
         let has_bad_disk = history.suffers(node, &[Cause::FailingDisk], life.span.clone())
             || history.is_damaged(node, life.span.start);
         // A server that was promoted without a database refuses its AOF until that is rewritten.
