@@ -164,6 +164,12 @@ impl Input {
         }
     }
 
+    /// The length of the large argument that is arriving, in bytes; 0 if there is none.
+    #[inline]
+    pub fn announced(&self) -> usize {
+        if let Some(Large::Arriving { len, .. }) = self.large.as_deref() { *len } else { 0 }
+    }
+
     /// Allocates the room for a large argument that has been announced.
     pub fn prepare_large_argument(&mut self) {
         if let Some(Large::Arriving { len, bytes, .. }) = self.large.as_deref_mut() {

@@ -18,6 +18,8 @@ use super::shapes::{Extent, Operation, SHAPES, Shape, command_count, value_count
 /// The `maxmemory` whose control group has 64 MB, rounded up.
 const MAXMEMORY_MIN: u64 = 37 * MB;
 const MAXMEMORY_MAX: u64 = 512 * MB;
+/// That of the usual cache. Three larger nodes would not be full before the clients give up.
+const GROUP_MAXMEMORY_MAX: u64 = 192 * MB;
 const VALUE_BYTES_MIN: u64 = 16;
 pub(super) const VALUE_BYTES_MAX: u64 = 32 * MB;
 
@@ -240,6 +242,7 @@ impl Job {
     fn form_group(&mut self, dice: &mut Dice) {
         let fault = dice.pick(&FAULTS);
         self.fault = Some(fault);
+        self.maxmemory = self.maxmemory.min(GROUP_MAXMEMORY_MAX);
         self.fill_percent = 110;
         (self.has_aof, self.has_tls, self.has_replica) = (true, false, false);
         self.event.take_if(|it| {
@@ -270,7 +273,8 @@ impl Job {
 
     fn raise_maxmemory(&mut self) -> bool {
         let before = self.maxmemory;
-        self.maxmemory = MAXMEMORY_MAX.min(before + 16 * MB);
+        let most = if self.fault.is_some() { GROUP_MAXMEMORY_MAX } else { MAXMEMORY_MAX };
+        self.maxmemory = most.min(before + 16 * MB);
         self.maxmemory > before
     }
 

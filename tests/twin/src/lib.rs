@@ -7,6 +7,7 @@
 //!
 //! A seed fixes the requests, but not the schedule. So if Ochre fails, Redis runs the job again, and
 //! whatever happens to Redis in any of its runs is allowed to Ochre. Ochre gets no second try.
+//! But Ochre may never be killed, or store half a transaction, even in a job that kills Redis.
 #![forbid(unsafe_code)]
 #![expect(clippy::disallowed_methods, reason = "the test runs real processes in real time")]
 
@@ -111,22 +112,18 @@ fn allow_many_files() -> Result<()> {
     Ok(setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?)
 }
 
-/// Runs one job on both servers. Returns `None` if Redis does not survive it.
+/// Runs one job on both servers. Returns `None` if only Ochre survives it.
 fn compare(input: &Input<'_>, ochre: Side<'_>, redis: Side<'_>) -> Result<Option<Comparison>> {
     let of_redis = run::run(input, redis)?;
-    if of_redis.has_died() {
-        return Ok(None);
-    }
     let of_ochre = run::run(input, ochre)?;
     let mut comparison = Comparison { job: input.job.clone(), ochre: of_ochre, redis: of_redis };
 
     for _ in 1..REDIS_RUNS_MAX {
-        if comparison.failures().is_empty() {
+        if comparison.failures().is_empty() || comparison.redis.has_died() {
             break;
         }
         comparison.redis.allow(run::run(input, redis)?);
     }
-    // A crash and half a transaction are faults whatever Redis does.
-    Ok((comparison.ochre.has_crashed || comparison.ochre.is_torn || !comparison.redis.has_died())
-        .then_some(comparison))
+    let is_fault = comparison.ochre.has_died() || comparison.ochre.is_torn;
+    Ok((is_fault || !comparison.redis.has_died()).then_some(comparison))
 }

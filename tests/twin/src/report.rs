@@ -38,7 +38,7 @@ const NOTES: &str = "The aim for memory is 1.2 times Redis' peak and 20 MB, on t
 /// Prints the result of one seed; `None` stands for a seed that does not count.
 pub(super) fn print(comparison: Option<&Comparison>) {
     let Some(comparison) = comparison else {
-        println!("  does not count: Redis was killed");
+        println!("  does not count: Redis was killed, and Ochre was not");
         return;
     };
     println!("  Redis: {}", summary(&comparison.redis));
@@ -49,7 +49,9 @@ pub(super) fn print(comparison: Option<&Comparison>) {
             println!("  {}: {value:.2}", measure.name);
         }
     }
-    for note in &comparison.ochre.notes {
+    // Every group logs its elections.
+    let has_news = comparison.job.fault.is_none() || !comparison.failures().is_empty();
+    for note in comparison.ochre.notes.iter().filter(|_| has_news) {
         println!("  {note}");
     }
     if !comparison.failures().is_empty() {

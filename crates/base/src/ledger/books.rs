@@ -100,6 +100,8 @@ struct Round {
     first_began: Duration,
     /// Number of defragmentation passes that have ended since. The first may have begun before the eviction.
     passes: u8,
+    /// The bytes that the data left to all others at the beginning.
+    left: i64,
     /// The bytes of the data at the beginning, and those to which eviction lowers it.
     from: usize,
     to: usize,
@@ -264,8 +266,14 @@ impl Books {
     /// Plans the eviction for a claim that lacks `lack` bytes.
     pub(super) fn evict_for(&mut self, lack: usize, balance: &Balance, now: Duration) {
         let first_began = self.round.map_or(now, |round| round.first_began);
-        self.round.take_if(|round| round.passes >= 2 || now >= round.began + ROUND);
-        let new = Round { began: now, first_began, passes: 0, from: balance.data, to: usize::MAX };
+        let left = balance.free + (balance.buffers + balance.promised) as i64;
+        // If an eviction has given no page back, as under `ulimit -v`, a further one would only empty the cache.
+        self.round.take_if(|round| {
+            (round.passes >= 2 || now >= round.began + ROUND)
+                && (round.to == usize::MAX || left > round.left)
+        });
+        let new =
+            Round { began: now, first_began, passes: 0, left, from: balance.data, to: usize::MAX };
         let round = self.round.get_or_insert(new);
 
         // The log for a silent replica is dropped meanwhile. One that still answers comes after the keys.
@@ -423,7 +431,7 @@ mod tests {
     fn claims_share_a_round_of_eviction_which_spares_keys_for_what_comes_back() {
         let mut books = Books::default();
         let claims = [books.claim(), books.claim()];
-        let of = |data| Balance { step: 1, data, returning: 5, droppable: 15, ..free(0) };
+        let of = |data| Balance { step: 1, data, returning: 5, droppable: 15, ..free(500 - data) };
 
         books.evict_for(20, &of(500), START);
         assert_eq!(books.data_max(), usize::MAX);
@@ -438,6 +446,9 @@ mod tests {
             books.evict_for(6, &of(data), ROUND);
             assert_eq!(books.data_max(), expected);
         }
+
+        books.evict_for(99, &Balance { free: 0, ..of(300) }, 9 * ROUND);
+        assert_eq!(books.data_max(), 439 - 94 - ROUND_STEPS, "the eviction was in vain");
 
         claims.into_iter().for_each(|id| books.release(id));
         assert_eq!((books.data_max(), books.is_claimed()), (usize::MAX, false));

@@ -35,7 +35,7 @@ use ochre_os::time::monotonic;
 pub use self::books::PATIENCE;
 use self::books::{Books, Id};
 pub(crate) use self::books::{Denial, Request};
-use self::holder::{Counts, Holder, ROWS, Row};
+use self::holder::{Counts, Holder, Priority, ROWS, Row};
 use self::ladder::{Balance, CRITICAL_STEPS};
 pub use self::ladder::{Fill, Pressure, Response};
 pub(crate) use self::loan::Loan;
@@ -279,6 +279,12 @@ pub struct Lack {
 /// Takes room for `bytes` more of a holder. It never waits.
 #[inline]
 pub fn take<H: Holder>(bytes: usize) -> Result<Room, Lack> {
+    take_with(H::ROW.priority, bytes)
+}
+
+/// Like [`take`], for a caller that learns the priority only at run time.
+#[inline]
+pub fn take_with(priority: Priority, bytes: usize) -> Result<Room, Lack> {
     let most = match pressure() {
         Pressure::Normal => step(),
         Pressure::Tight => SMALL,
@@ -288,7 +294,7 @@ pub fn take<H: Holder>(bytes: usize) -> Result<Room, Lack> {
         // The thread looks at the balance after each step of such requests.
         return Ok(Room { outer: None, _thread: PhantomData });
     }
-    take_measured(bytes, H::ROW.priority as usize)
+    take_measured(bytes, priority as usize)
 }
 
 #[cold]

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use ochre_base::ledger::holder::{self, Holder};
+use ochre_base::ledger::holder::{self, Holder, Priority};
 use ochre_base::ledger::{self, Claim, Response, Room};
 use ochre_base::{plant, token};
 use ochre_command::ReplyError;
@@ -63,7 +63,7 @@ pub fn for_input(
     claim: &mut Option<Claim>,
     want: Want,
 ) -> Result<Room, Shortage> {
-    take::<holder::Input>(engine, worker, claim, want, make_room_between_commands)
+    take(holder::Input::ROW.priority, engine, worker, claim, want, make_room_between_commands)
 }
 
 /// Takes the room for the primary's stream; `None` if the replica must ask again.
@@ -73,22 +73,31 @@ pub(crate) fn for_stream(
     claim: &mut Option<Claim>,
     bytes: usize,
 ) -> Option<Room> {
-    take::<holder::Stream>(engine, worker, claim, Want { bytes, ..Want::default() }, make_room).ok()
+    take(
+        holder::Stream::ROW.priority,
+        engine,
+        worker,
+        claim,
+        Want { bytes, ..Want::default() },
+        make_room,
+    )
+    .ok()
 }
 
 type Evict = fn(&'static Engine, &mut Worker, usize) -> Result<eviction::Room, Refusal>;
 
 #[inline]
-fn take<H: Holder>(
+fn take(
+    priority: Priority,
     engine: &'static Engine,
     worker: &mut Worker,
     claim: &mut Option<Claim>,
     want: Want,
     evict: Evict,
 ) -> Result<Room, Shortage> {
-    let room = ledger::take::<H>(want.bytes).or_else(|lack| {
+    let room = ledger::take_with(priority, want.bytes).or_else(|lack| {
         press(engine, worker, claim, want, lack, evict)?;
-        ledger::take::<H>(want.bytes).map_err(|_| Shortage::Wait)
+        ledger::take_with(priority, want.bytes).map_err(|_| Shortage::Wait)
     });
     if !matches!(room, Err(Shortage::Wait)) {
         *claim = None;
@@ -154,13 +163,9 @@ fn all_bytes(engine: &Engine, need: Need) -> usize {
     own_bytes(engine, need) + if has_followers(engine) { need.taken_over } else { 0 }
 }
 
-fn take_in_gate<H: Holder>(cx: &mut Context<'_>, want: Want) -> Result<Room, Shortage> {
-    let Context { engine, worker, session, .. } = cx;
-    if worker.is_replaying() {
-        take::<holder::Stream>(engine, worker, &mut session.claim, want, make_room)
-    } else {
-        take::<H>(engine, worker, &mut session.claim, want, make_room)
-    }
+fn take_in_gate(cx: &mut Context<'_>, priority: Priority, want: Want) -> Result<Room, Shortage> {
+    let priority = if cx.worker.is_replaying() { holder::Stream::ROW.priority } else { priority };
+    take(priority, cx.engine, cx.worker, &mut cx.session.claim, want, make_room)
 }
 
 /// The memory that a command has taken before it starts.
@@ -202,15 +207,15 @@ pub(crate) fn for_command(
     // Reads and deletions must work however full the memory is.
     let is_small = bytes <= ledger::step();
     let may_add = |cx: &Context<'_>, flags| gate::any_has(cx, request, flags);
-    let must_ask = !is_small
-        || (ledger::calls_for(Response::HoldWrites)
-            && may_add(cx, Flags::DENYOOM | Flags::RUNS_SCRIPT));
-    if !must_ask {
+    let may_grow = (!is_small || ledger::calls_for(Response::HoldWrites))
+        && may_add(cx, Flags::DENYOOM | Flags::RUNS_SCRIPT);
+    if is_small && !may_grow {
         cx.session.claim = None;
         return Ok(None);
     }
 
-    match take_in_gate::<holder::Commands>(cx, Want { bytes: bytes.max(1), later: 0, own }) {
+    let priority = if may_grow { holder::Commands::ROW.priority } else { Priority::High };
+    match take_in_gate(cx, priority, Want { bytes: bytes.max(1), later: 0, own }) {
         Ok(room) => Ok(Some(Reservation { room, bytes, first_bytes })),
         Err(Shortage::Wait) => Err(Stop::Wait(&wait::MEMORY)),
         Err(Shortage::Refused) if !is_small => Err(OVER_BUDGET.into()),
@@ -252,7 +257,7 @@ pub(crate) fn for_queue(
     let bytes = if cx.worker.is_replaying() { 2 * new } else { new };
     let later =
         exec_bytes(cx.engine, multi) + all_bytes(cx.engine, Need::of(&row.spec, args, large));
-    let room = take_in_gate::<holder::Queues>(cx, Want { bytes, later, own })?;
+    let room = take_in_gate(cx, holder::Queues::ROW.priority, Want { bytes, later, own })?;
     if let Some(multi) = &mut cx.session.multi {
         multi.granted = own + growth;
     }

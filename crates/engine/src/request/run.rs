@@ -240,8 +240,13 @@ fn stop(
     args: &[&[u8]],
     reason: Stop,
 ) -> Result<Step, Retry> {
-    // A command that stops for another reason needs no memory now.
-    if !matches!(reason, Stop::Queue) && reason != Stop::Wait(&wait::MEMORY) {
+    // A command that stops for another reason needs no memory now. An eviction may wait for keys or compression.
+    let awaits_memory = match reason {
+        Stop::Wait(reason) => [&wait::MEMORY, &wait::COMPRESSION].contains(&reason),
+        Stop::Queue | Stop::Retry(_) => true,
+        Stop::Refuse(_) | Stop::Behind(_) | Stop::Close => false,
+    };
+    if !awaits_memory {
         cx.session.claim = None;
     }
 

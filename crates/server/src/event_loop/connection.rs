@@ -397,9 +397,14 @@ impl Connection {
     /// Takes the room for the next read. Without it the connection is starved, or closing.
     #[inline]
     fn reserve_input(&mut self, resources: &mut ThreadResources<'_>) -> Option<Room> {
-        // The command may be complete after this read.
-        let bytes = self.input.growth() + OPERANDS_FACTOR * self.parser.memory_bytes();
-        let want = Want { bytes, later: 0, own: self.input.len() };
+        // The command may be complete after this read. An ordinary one must run however full the memory is.
+        let operands = OPERANDS_FACTOR * self.parser.memory_bytes();
+        let bytes = self.input.growth() + if operands > SCRATCH { operands } else { 0 };
+        let want = Want {
+            bytes,
+            later: self.input.announced().saturating_sub(bytes),
+            own: self.input.len(),
+        };
         match room::for_input(resources.engine, resources.worker, &mut self.claim, want) {
             Ok(room) => {
                 self.input.prepare_large_argument();

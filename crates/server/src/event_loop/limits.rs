@@ -19,13 +19,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadySecond, SteadyTime};
-use ochre_base::ledger::{self, Response, holder};
+use ochre_base::ledger::{self, Response};
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
+use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{
     ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB, FLAG_REPLICA, FLAG_SLOT_IMPORT, FLAG_UNPROVEN,
 };
 use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::replicas::Replica;
 
 use super::connection::{Phase, SHORT_READ};
 use super::{EventLoop, Shared, shown};
@@ -95,12 +97,21 @@ impl Shared {
     fn memory_of_clients(&self) -> i64 {
         self.client_memory.iter().map(|sum| sum.load(Ordering::Relaxed)).sum()
     }
+}
 
-    /// Whether memory ends, and the replicas that lag hold more of it than the clients do.
-    pub(super) fn must_close_replicas(&self) -> bool {
-        ledger::calls_for(Response::Close)
-            && ledger::bytes::<holder::Log>() as i64 > self.memory_of_clients()
-    }
+/// Whether memory ends, and a replica lags by more than the clients hold. Other readers pin the log too, but
+/// closing a replica would not free their part.
+pub(super) fn must_close_replicas(engine: &Engine, shared: &Shared) -> bool {
+    let lag = |replica: &Arc<Replica>| {
+        Some(engine.clients.by_id(replica.client)?.output_bytes.load(Ordering::Relaxed))
+    };
+    ledger::calls_for(Response::Close)
+        && engine
+            .replicas
+            .all()
+            .iter()
+            .filter_map(lag)
+            .any(|lag| lag as i64 > shared.memory_of_clients())
 }
 
 impl EventLoop {
@@ -204,7 +215,7 @@ impl EventLoop {
         // Clients with NO-EVICT may still be above that limit. Below a step, clients are not the cause.
         if must_close
             && all > ledger::step() as i64
-            && !self.shared.must_close_replicas()
+            && !must_close_replicas(self.engine, self.shared)
             && let deficit @ 1.. = ledger::deficit()
         {
             for client in self.evict_clients(all, all - deficit as i64, WORTH_CLOSING) {

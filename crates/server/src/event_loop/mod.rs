@@ -55,7 +55,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::Wait;
 use ochre_engine::state::clients::{ClientInfo, FLAG_UNPROVEN};
-use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
+use ochre_engine::state::mailbox::{self, Mailbox, Message, Pushes, Wake};
 use ochre_engine::state::wait::Wakeup;
 use ochre_engine::worker::Worker;
 use ochre_net::input::Scratch;
@@ -661,7 +661,10 @@ impl EventLoop {
     fn flush_output(&mut self, index: usize, flushed: &FlushAttempted) {
         let Some(connection) = self.io.connections.here(index) else { return };
         let next = connection.flush(flushed, &mut self.traffic);
-        if connection.reading == Reading::HeldBack && connection.output.is_empty() {
+        if connection.reading == Reading::HeldBack
+            && connection.output.is_empty()
+            && !mailbox::is_backed_up()
+        {
             connection.reading = Reading::Backlog;
             self.io.unread.push(index);
         } else if connection.writing == Writing::Broken && !connection.session.is_waiting() {

@@ -268,7 +268,7 @@ impl EventLoop {
             "above client-output-buffer-limit. Raise the replica limit if this recurs"
         } else if behind > ledger::step() as u64
             && ((has_stopped && ledger::calls_for(Response::Drop))
-                || self.shared.must_close_replicas())
+                || super::limits::must_close_replicas(self.engine, self.shared))
         {
             "and the server has no memory left for that log. It will get a snapshot"
         } else {

@@ -657,7 +657,7 @@ impl<'w> PrimaryConnection<'w> {
             self.input.shrink_to(INPUT_CAPACITY);
         }
         self.held.set(self.input.capacity());
-        self.note_memory_wait(applier.memory_wait());
+        self.note_memory_wait(applier.memory_wait())?;
 
         if self.group_id.is_some() && group::with(engine, |machine| machine.is_diverged()) {
             let services = self.context.services;
@@ -690,12 +690,15 @@ impl<'w> PrimaryConnection<'w> {
     }
 
     /// Publishes and logs a wait for memory that has lasted, or its end.
-    fn note_memory_wait(&mut self, waited: Option<Duration>) {
+    fn note_memory_wait(&mut self, waited: Option<Duration>) -> Result<(), LinkError> {
         let was_waiting = std::mem::replace(&mut self.awaits_memory, waited.is_some());
         let primary_link = &self.context.engine.primary_link;
         let has_stopped = waited.is_some_and(|it| it >= room::WAIT_MAX);
+        if has_stopped && self.has_buffered_stream() {
+            return Err(LinkError::BufferInTheWay);
+        }
         if !was_waiting || primary_link.view().lacks_memory == has_stopped {
-            return;
+            return Ok(());
         }
 
         primary_link.show(self.version, |view| view.lacks_memory = has_stopped);
@@ -705,6 +708,7 @@ impl<'w> PrimaryConnection<'w> {
         } else {
             "This replica has memory again, and applies its primary's writes."
         });
+        Ok(())
     }
 }
 

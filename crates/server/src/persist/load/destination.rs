@@ -65,7 +65,8 @@ impl Destination<'_> {
             stated if stated > loaded => stated,
             _ => (loaded as f64 * it.total_bytes as f64 / it.loaded_bytes.max(1) as f64) as usize,
         });
-        Err(TooLarge { needed: container::size_for(data.max(loaded) as u64) as usize, limit })
+        let needed = container::size_for(data.max(loaded) as u64) as usize;
+        Err(TooLarge { needed: needed.max(limit + limit / 8), limit })
     }
 
     /// Compresses the keys that were stored raw, and trains a dictionary if that is due. The data may fit

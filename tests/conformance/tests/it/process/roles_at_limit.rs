@@ -187,6 +187,12 @@ fn without_maxmemory_a_full_container_refuses_writes_and_takes_deletions() {
     assert!(refusal.unwrap().starts_with(b"OOM "));
     assert!(client.integer("DBSIZE") > 4000);
     assert_eq!(client.integer(deletes), 1);
+
+    // Some of these commands end in another read than they begin in.
+    client.send_raw(
+        format!("*11\r\n$6\r\nEXISTS\r\n{}", "$1\r\n9\r\n".repeat(10)).repeat(500).as_bytes(),
+    );
+    assert!((0..500).all(|_| client.reply() == Value::Integer(10)));
     assert_peak_below(&server, 64 * MB);
 
     client.ok("FLUSHALL SYNC");

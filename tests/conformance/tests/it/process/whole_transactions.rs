@@ -58,7 +58,7 @@ fn a_full_cache_runs_a_large_transaction_of_small_commands() {
 
         assert_eq!(client.integer("EXISTS credit"), 1);
         let used: u64 = client.info("memory", "used_memory").parse().unwrap();
-        assert!(used > 36 * MB, "only {} MB are left", used / MB);
+        assert!(used > 28 * MB, "only {} MB are left", used / MB);
         assert_peak_below(&server, CONTAINER);
     }
 }
@@ -107,6 +107,23 @@ fn a_transaction_or_script_that_stops_halfway_says_so_in_its_reply_and_in_the_lo
     assert!(ochre_testkit::line::show(&client.cmd(&["EVAL", script, "0"])).contains(HALFWAY));
     let log = server.log();
     assert!(log.matches(HALFWAY).count() == 2 && !log.contains("its writes have run"), "{log}");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_script_that_catches_the_refusal_of_a_copy_cannot_delete_the_original() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let server = container(CONTAINER, &["--appendonly", "yes"]);
+    let client = &mut server.client();
+    client.ok("SET original 1");
+
+    // The argument fits beside the script once, but not a second time for the log.
+    let script = "local s = ('x'):rep(1e6) local t = {} for i = 1, 45 do t[i] = s end \
+                  redis.pcall('RPUSH', 'copy', unpack(t)) return redis.call('DEL', 'original')";
+    assert!(client.cmd(&["EVAL", script, "0"]).error().is_some());
+    assert_eq!(client.shown("KEYS *"), r#"["original"]"#);
 }
 
 #[test]

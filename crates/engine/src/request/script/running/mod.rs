@@ -523,6 +523,7 @@ impl Running {
         // After the write it would be too late, and only the script's reply could be refused.
         let part = Part::begin(&mut self.worker);
         if !sequence::covers(self.engine, Need::of(&row.spec, args, None)) {
+            self.was_refused = true;
             return Err(Stop::Budget.into());
         }
         if writes {
