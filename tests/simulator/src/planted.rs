@@ -22,7 +22,7 @@ pub const PLANTED: &[Planted] = &[
     ("WaitOutLostElection", Cluster, &["protection"], 18396),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
-    ("NeverAsk", Replicas, &["memory"], 1),
+    ("NeverAsk", Replicas, &["memory"], 11),
     ("RunOnReplica", Replicas, &["primary-port"], 42),
     ("VoteTwice", Sentinel, &["vote", "majority"], 1233),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),

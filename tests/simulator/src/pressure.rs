@@ -60,7 +60,7 @@ pub(crate) fn press(run: &'static Run, dice: &mut Dice) {
                 .pipeline(&format!("MULTI\n{balance} debit 1\n{sets}{balance} credit 1\nEXEC"))
                 .map(drop)
         };
-        check_balance(run, dice.below(run.plan.servers.len()), &key);
+        check_balance(run, dice.below(run.plan.servers.len()), key);
     }
 }
 

@@ -244,7 +244,7 @@ impl Job {
         self.fault = Some(fault);
         self.maxmemory = self.maxmemory.min(GROUP_MAXMEMORY_MAX);
         self.fill_percent = 110;
-        (self.has_aof, self.has_tls, self.has_replica) = (true, false, false);
+        (self.has_tls, self.has_replica) = (false, false);
         self.event.take_if(|it| {
             matches!(it, Event::Restart | Event::NewReplica) || fault == Fault::KillLeader
         });

@@ -165,11 +165,13 @@ impl<'a> Node<'a> {
 
 fn settings(job: &Job, side: Side<'_>) -> Vec<(&'static str, String)> {
     let yes_or_no = |is_on| if is_on { "yes" } else { "no" }.to_owned();
+    // A group keeps its default.
+    let has_aof = job.has_aof || (job.fault.is_some() && matches!(side, Side::Ochre(_)));
     let mut settings = vec![
         ("maxmemory", job.maxmemory.to_string()),
         ("maxmemory-policy", job.policy.to_owned()),
         ("maxmemory-clients", job.clients_limit.to_string()),
-        ("appendonly", yes_or_no(job.has_aof)),
+        ("appendonly", yes_or_no(has_aof)),
         // A rewrite is an event, so that the seed decides on it.
         ("auto-aof-rewrite-percentage", "0".to_owned()),
         ("repl-diskless-sync-delay", "0".to_owned()),
