@@ -183,10 +183,11 @@ fn defragment(step: &mut Step<'_>) {
     let mut pass_ns = None;
     if step.worker.index == 0 {
         let mut defrag = shared.defrag.lock();
-        defrag.step(engine, &runtime.settings.defrag, clock);
+        // Before the step, so that a pass that ends in vain does not begin the next one at once.
         if runtime.settings.defrag.is_on && ledger::awaits_pages() {
             defrag.hurry(now_ns);
         }
+        defrag.step(engine, &runtime.settings.defrag, clock);
         pass_ns = defrag.step_due_ns();
     }
 

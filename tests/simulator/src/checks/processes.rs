@@ -14,7 +14,11 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
     for (id, life) in history.lives.iter().enumerate() {
         let node = life.node;
         let peak = ochre_base::memory::peak_of(process_of(id));
-        if let Some(memory) = plan.memories.get(node).filter(|memory| peak > **memory) {
+        // The backtrace of a panic takes much memory, and the rule `exit` names the cause.
+        let has_panicked = life.exit == Some(Exit::Signal(SIGABRT));
+        if let Some(memory) = plan.memories.get(node).filter(|memory| peak > **memory)
+            && !has_panicked
+        {
             let text = format!("node {node} has taken {peak} bytes of its {memory}");
             verdict.broken("memory", life.span.start, text);
         }
