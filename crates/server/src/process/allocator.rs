@@ -216,6 +216,10 @@ impl Slabs {
 
 impl Heap for Slabs {
     fn should_move(&self, allocation: Allocation<'_>) -> bool {
+        // Simulated processes share one heap, whose layout differs between two runs of a seed.
+        if ochre_os::simulation::is_on() {
+            return false;
+        }
         let Some(slab) = self.ask::<Utilization>(&self.query, &allocation) else { return false };
         // jemalloc does not tell which slab serves the next allocation. A move out of that one stays
         // in it, which gains nothing but does no harm.
