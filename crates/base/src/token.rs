@@ -281,6 +281,14 @@ pub fn spent() -> usize {
     (memory::of_thread() - ACCOUNT.get().base).max(0) as usize
 }
 
+/// Runs `work`, whose memory has a small fixed size and outlives the command, outside the budget.
+pub fn exempt<R>(work: impl FnOnce() -> R) -> R {
+    let before = memory::of_thread();
+    let result = work();
+    update(|account| account.base += memory::of_thread() - before);
+    result
+}
+
 /// Fails unless the budget has room for `bytes` more.
 #[inline]
 pub fn reserve(bytes: usize) -> Result<(), Stop> {

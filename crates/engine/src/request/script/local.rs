@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ochre_base::compat::Compat;
 use ochre_base::ledger::{Held, holder};
-use ochre_base::token::{Budget, Narrowed};
+use ochre_base::token::{self, Budget, Narrowed};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{ReplyError, Result};
 use ochre_script::api::Constants;
@@ -115,7 +115,8 @@ pub(crate) fn with<R, E: From<ReplyError>>(
     });
     let mut local = match current {
         Some(local) => local,
-        None => Box::new(Local::new(cx)?),
+        // Otherwise a script that deletes keys could not begin on this thread while the memory is full.
+        None => token::exempt(|| Local::new(cx).map(Box::new))?,
     };
 
     local.vm.begin_command();

@@ -178,15 +178,14 @@ fn without_maxmemory_a_full_container_refuses_writes_and_takes_deletions() {
     }
     let server = container(64 * MB, &["--io-threads", "1"]);
     let client = &mut server.client();
-    let deletes = r#"EVAL "return redis.call('DEL', KEYS[1])" 1 0"#;
-    assert_eq!(client.integer(deletes), 0);
     let value = "v".repeat(10_000);
     let refusal = (0..7000)
         .find_map(|n| client.cmd(&["SET", &n.to_string(), &value]).error().map(<[u8]>::to_vec));
 
     assert!(refusal.unwrap().starts_with(b"OOM "));
     assert!(client.integer("DBSIZE") > 4000);
-    assert_eq!(client.integer(deletes), 1);
+    // The thread has no interpreter yet.
+    assert_eq!(client.integer(r#"EVAL "return redis.call('DEL', KEYS[1])" 1 0"#), 1);
 
     // Some of these commands end in another read than they begin in.
     client.send_raw(
