@@ -30,6 +30,8 @@ use crate::worker::{Source, Worker};
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The size from which the commands of a batch ask for memory, in bytes. The copies of smaller ones fit into a step.
 pub(crate) const LARGE_BATCH: usize = 16 << 10;
+/// The largest input buffer of an ordinary command, in bytes.
+const ORDINARY_INPUT: usize = 64 << 10;
 
 const AT_LIMIT: ReplyError = ReplyError::fixed(
     "OOM command not allowed when the memory of the container or the machine is full.",
@@ -63,7 +65,11 @@ pub fn for_input(
     claim: &mut Option<Claim>,
     want: Want,
 ) -> Result<Room, Shortage> {
-    take(holder::Input::ROW.priority, engine, worker, claim, want, make_room_between_commands)
+    // An ordinary command is still read when writes are refused. Otherwise its client would lose the
+    // connection instead of getting the error.
+    let is_ordinary = want.own + want.bytes + want.later <= ORDINARY_INPUT;
+    let priority = if is_ordinary { Priority::High } else { holder::Input::ROW.priority };
+    take(priority, engine, worker, claim, want, make_room_between_commands)
 }
 
 /// Takes the room for the primary's stream; `None` if the replica must ask again.

@@ -183,6 +183,11 @@ fn without_maxmemory_a_full_container_refuses_writes_and_takes_deletions() {
         .find_map(|n| client.cmd(&["SET", &n.to_string(), &value]).error().map(<[u8]>::to_vec));
 
     assert!(refusal.unwrap().starts_with(b"OOM "));
+    for _ in 0..100 {
+        // Each of these takes several reads, and none may cost the client its connection.
+        let reply = client.cmd(&["SET", "1", &value]);
+        assert!(reply.error().is_none_or(|text| text.starts_with(b"OOM ")), "{reply:?}");
+    }
     assert!(client.integer("DBSIZE") > 4000);
     // The thread has no interpreter yet.
     assert_eq!(client.integer(r#"EVAL "return redis.call('DEL', KEYS[1])" 1 0"#), 1);
