@@ -266,7 +266,7 @@ impl Job {
         let requests = self.connections() * self.pipeline;
         // A handshake takes milliseconds.
         (!self.has_tls || self.connections() <= 400)
-            && requests * self.largest(Part::cost) <= JOB_COST / 2
+            && requests.saturating_mul(self.largest(Part::cost)) <= JOB_COST / 2
             && requests <= 50_000
             && self.in_flight_bytes() <= self.maxmemory / 2
     }
