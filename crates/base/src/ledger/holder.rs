@@ -2,7 +2,7 @@
 //!
 //! To add a holder, add a row. INFO, the metrics, the doctor and the console then show it.
 
-/// How a holder's bytes relate to `maxmemory`.
+/// The relation of a holder's bytes to `maxmemory`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counts {
     /// `maxmemory` limits them.
@@ -38,7 +38,7 @@ pub enum Priority {
 pub enum Relief {
     /// The holder frees it soon in any case.
     Itself,
-    /// It is only kept in case somebody needs it.
+    /// The memory is only kept in case, and can be freed at once.
     Drop,
     /// Keys are compressed or evicted.
     Evict,
@@ -55,7 +55,7 @@ pub enum Relief {
 pub struct Row {
     /// The name in INFO.
     pub name: &'static str,
-    /// How the bytes relate to `maxmemory`.
+    /// The relation of the bytes to `maxmemory`.
     pub counts: Counts,
     /// The claim to the last free memory.
     pub priority: Priority,
@@ -99,7 +99,7 @@ holders! {
     //         name          counts  priority  relief
     /// Keys, indexes, the backlog, and all that no other holder declares.
     Data       "data"        Yes     Low       Evict;
-    /// What running commands have allocated so far.
+    /// The memory that running commands have allocated so far.
     Commands   "commands"    No      Normal    Restart;
     /// The query buffers of connections.
     Input      "input"       No      Normal    StopReading;

@@ -7,7 +7,7 @@ pub(super) const CRITICAL_STEPS: usize = 8;
 /// Steps of free memory below which the kernel is about to kill the process.
 const EXHAUSTED_STEPS: usize = 4;
 
-/// How close the process is to its limit.
+/// The closeness of the process to its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
     /// The buffers could double.
@@ -38,7 +38,7 @@ impl Pressure {
 pub enum Response {
     /// Warm keys are compressed too.
     Compress,
-    /// What is only kept in case is freed: empty buffers, and the log for a node that has fallen silent.
+    /// Spare memory is freed: empty buffers, and the log for a node that has fallen silent.
     Drop,
     /// Connections are read in small pieces, and a pipeline pauses until its replies have been read.
     StopReading,
@@ -65,13 +65,13 @@ impl Response {
 pub(super) struct Balance {
     /// See [`super::step`].
     pub(super) step: usize,
-    /// What is neither in use nor promised. It is negative if the promises cannot all be kept.
+    /// The bytes that are neither in use nor promised; negative if the promises cannot all be kept.
     pub(super) free: i64,
-    /// What threads have taken, and not yet allocated.
+    /// The bytes that threads have taken, and not yet allocated.
     pub(super) promised: usize,
-    /// What counts against `maxmemory`.
+    /// The bytes that count against `maxmemory`.
     pub(super) data: usize,
-    /// What holders other than the data and the commands can give back.
+    /// The bytes that holders other than the data and the commands can give back.
     pub(super) buffers: usize,
     /// The part of `buffers` that comes back by itself.
     pub(super) returning: usize,
@@ -79,7 +79,7 @@ pub(super) struct Balance {
     pub(super) droppable: usize,
     /// A claim waits.
     pub(super) is_claimed: bool,
-    /// What the writes lack that have waited in vain.
+    /// The shortfall of the writes that have waited in vain.
     pub(super) overdue: usize,
 }
 
@@ -108,7 +108,7 @@ impl Balance {
     }
 }
 
-/// How much of `maxmemory` the data takes.
+/// The part of `maxmemory` that the data takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fill {
     /// More than a sixteenth is left.

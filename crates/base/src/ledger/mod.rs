@@ -158,7 +158,7 @@ pub fn data_max(maxmemory: usize) -> usize {
     maxmemory.saturating_sub(evicting).min(published.data_max.load(Relaxed))
 }
 
-/// How much of `limit` the data would take with `more` bytes. What a running script has added counts too.
+/// The part of `limit` that the data would take with `more` bytes, including a running script's writes.
 pub fn fill(limit: usize, more: usize) -> Fill {
     let data = memory::used().saturating_sub(memory::uncounted());
     Fill::of(data.saturating_add(more), limit, pressure())
