@@ -51,6 +51,12 @@ pub fn record(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Record {
     }
 }
 
+/// The length of an incomplete command up to the end of the argument that follows `args`; 0 if that is unknown.
+pub(crate) fn wanted(bytes: &[u8], args: &[Range<usize>]) -> usize {
+    let at = args.last().map(|last| last.end + 2).filter(|at| *at < bytes.len());
+    at.and_then(|at| number(bytes, at).ok()).map_or(0, |(length, start)| start + length + 2)
+}
+
 fn command(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Result<usize, Record> {
     let (count, mut at) = number(bytes, 0)?;
     if count == 0 {

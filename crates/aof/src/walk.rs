@@ -11,12 +11,15 @@ use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 
 use ochre_base::buffer::resize_zeroed;
+use ochre_base::ledger;
 
-use crate::command::{Record, record};
+use crate::command::{Record, record, wanted};
 use crate::notes;
 
 /// Size of each file read, in bytes.
 const BLOCK: usize = 1 << 20;
+/// The bytes that are read behind a large argument, for the rest of its command.
+const TAIL: usize = 64 << 10;
 
 /// The result of one parser step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +34,17 @@ pub enum Step {
     Cut,
     /// A syntax error at [`Walk::offset`], with its description.
     Broken(&'static str),
+}
+
+/// The treatment of a command of several blocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Large {
+    /// It is read into a buffer that doubles.
+    Read,
+    /// Its buffer takes its room from the ledger. Without that, the step fails with [`ErrorKind::OutOfMemory`].
+    Asks,
+    /// The step fails with [`ErrorKind::WouldBlock`], and can be repeated.
+    Waits,
 }
 
 /// A streaming AOF parser that tracks the last valid truncation point.
@@ -55,6 +69,7 @@ pub struct Walk<R> {
     selected: u16,
     changed_to: u64,
     idle: u64,
+    large: Large,
 }
 
 impl<R: Read> Walk<R> {
@@ -76,6 +91,7 @@ impl<R: Read> Walk<R> {
             selected: 0,
             changed_to: 0,
             idle: 0,
+            large: Large::Read,
         }
     }
 
@@ -83,6 +99,23 @@ impl<R: Read> Walk<R> {
     pub fn stop_at(mut self, offset: u64) -> Self {
         self.stop = offset;
         self
+    }
+
+    /// Chooses what the next steps do with a command of several blocks.
+    pub fn set_large(&mut self, large: Large) {
+        self.large = large;
+    }
+
+    /// Appends the commands of the last step to `out`. A large one is moved into an empty `out`, which ends the
+    /// access to it.
+    pub fn move_into(&mut self, out: &mut Vec<u8>) {
+        if self.to < BLOCK || self.from > 0 || !out.is_empty() {
+            return out.extend_from_slice(self.bytes());
+        }
+        let rest = self.bytes.split_off(self.to);
+        *out = std::mem::replace(&mut self.bytes, rest);
+        self.base += self.to as u64;
+        (self.from, self.last, self.to) = (0, 0, 0);
     }
 
     /// The bytes of the commands of the last step.
@@ -270,7 +303,20 @@ impl<R: Read> Walk<R> {
         self.to = 0;
         let start = self.bytes.len();
         // Double the buffer, so that a large command is reparsed only a few times.
-        let room = BLOCK.max(start);
+        let mut room = BLOCK.max(start);
+        let lacking = wanted(&self.bytes, &self.args).saturating_sub(start);
+        match self.large {
+            _ if lacking.max(start) <= BLOCK => {}
+            Large::Read => {}
+            Large::Waits => return Err(ErrorKind::WouldBlock.into()),
+            Large::Asks => {
+                room = lacking.max(start / 4) + TAIL;
+                // The old buffer may be copied.
+                let _room =
+                    ledger::take_for_load(start + room).map_err(|_| ErrorKind::OutOfMemory)?;
+                self.bytes.reserve_exact(room);
+            }
+        }
         resize_zeroed(&mut self.bytes, start + room);
         let got = loop {
             match self.read.read(&mut self.bytes[start..]) {

@@ -10,6 +10,7 @@ pub mod hand_off;
 pub mod hash;
 pub mod key_hasher;
 pub mod ledger;
+mod local_cell;
 pub mod lock_waits;
 pub mod log_buffer;
 pub mod long_double;

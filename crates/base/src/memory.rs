@@ -24,6 +24,7 @@ use std::marker::PhantomData;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crate::clock::SteadyTime;
+use crate::local_cell::LocalCell;
 use ochre_os::process::Local;
 use ochre_os::simulation::{PROCESSES_MAX, ProcessId, charged_process};
 
@@ -114,8 +115,8 @@ fn change(counter: impl Fn(&Slot) -> &AtomicI64, delta: i64) {
 /// Changes [`counted`], now or at the end of the thread's [`Working`] span.
 #[inline(always)]
 fn count(delta: i64) {
-    match HELD_BACK.get() {
-        Some(held) if !is_outside_process() => HELD_BACK.set(Some(held + delta)),
+    match HELD_BACK.load() {
+        Some(held) if !is_outside_process() => HELD_BACK.store(Some(held + delta)),
         _ => count_now(delta),
     }
 }
@@ -182,13 +183,13 @@ pub fn of_thread() -> i64 {
 /// be copied to grow again, before the command next asks for memory.
 #[inline]
 pub fn largest_growth() -> usize {
-    LARGEST_GROWTH.get()
+    LARGEST_GROWTH.load()
 }
 
 /// Sets [`largest_growth`].
 #[inline]
 pub fn set_largest_growth(bytes: usize) {
-    LARGEST_GROWTH.set(bytes);
+    LARGEST_GROWTH.store(bytes);
 }
 
 /// A span of one thread's work, such as a command. Its net allocation is counted when it is dropped.
@@ -206,7 +207,7 @@ impl Working {
     /// Begins a span, in which the thread's allocations do not count against `maxmemory` yet.
     #[inline]
     pub fn begin() -> Self {
-        Self { outer: HELD_BACK.replace(Some(0)), _thread: PhantomData }
+        Self { outer: HELD_BACK.swap(Some(0)), _thread: PhantomData }
     }
 
     /// Transfers `bytes` of this span's net allocation to the enclosing span, if any. That span
@@ -215,7 +216,7 @@ impl Working {
     pub fn transfer_to_parent(&mut self, bytes: i64) {
         if let Some(outer) = &mut self.outer {
             *outer += bytes;
-            HELD_BACK.set(HELD_BACK.get().map(|held| held - bytes));
+            HELD_BACK.store(HELD_BACK.load().map(|held| held - bytes));
         }
     }
 }
@@ -223,7 +224,7 @@ impl Working {
 impl Drop for Working {
     #[inline]
     fn drop(&mut self) {
-        if let Some(held) = HELD_BACK.replace(self.outer).filter(|held| *held != 0) {
+        if let Some(held) = HELD_BACK.swap(self.outer).filter(|held| *held != 0) {
             count_now(held);
         }
     }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use crate::clock::Ticks;
 use crate::ledger::holder::Priority;
 use crate::ledger::{self, Denial, Loan, Request, Room};
+use crate::local_cell::LocalCell;
 use crate::memory;
 
 /// Steps between two polls of the [`Watch`]. A step is work of some ten nanoseconds.
@@ -92,6 +93,8 @@ thread_local! {
     static ACCOUNT: Cell<Account> = const { Cell::new(UNLIMITED) };
     /// In a debug build, the most bytes that the command has had beyond its grant and the reserve.
     static OVERDRAWN: Cell<usize> = const { Cell::new(0) };
+    /// In a debug build, the bytes that the command has taken for other holders.
+    static TAKEN: Cell<usize> = const { Cell::new(0) };
     static IS_STOPPABLE: Cell<bool> = const { Cell::new(false) };
     /// The reason for which the read has stopped. Only set inside [`stoppable`].
     static STOPPED: Cell<Option<Stop>> = const { Cell::new(None) };
@@ -104,9 +107,9 @@ thread_local! {
 
 #[inline]
 fn update<R>(change: impl FnOnce(&mut Account) -> R) -> R {
-    let mut account = ACCOUNT.get();
+    let mut account = ACCOUNT.load();
     let result = change(&mut account);
-    ACCOUNT.set(account);
+    ACCOUNT.store(account);
     result
 }
 
@@ -121,7 +124,10 @@ impl Budget {
     #[inline]
     pub fn begin(limit: usize) -> Self {
         memory::set_largest_growth(0);
-        Self(ACCOUNT.replace(Account {
+        if cfg!(debug_assertions) {
+            TAKEN.store(0);
+        }
+        Self(ACCOUNT.swap(Account {
             base: memory::of_thread(),
             limit,
             granted: ledger::step(),
@@ -133,14 +139,14 @@ impl Budget {
     /// Begins a budget that never runs out.
     #[inline]
     pub fn unlimited() -> Self {
-        Self(ACCOUNT.replace(Account { base: memory::of_thread(), ..UNLIMITED }))
+        Self(ACCOUNT.swap(Account { base: memory::of_thread(), ..UNLIMITED }))
     }
 }
 
 impl Drop for Budget {
     #[inline]
     fn drop(&mut self) {
-        if let Some(loan) = ACCOUNT.replace(self.0).loan {
+        if let Some(loan) = ACCOUNT.swap(self.0).loan {
             loan.repay();
         }
     }
@@ -155,7 +161,7 @@ impl Narrowed {
     /// Lowers the present budget to `limit` bytes. The memory that is spent stays spent.
     #[inline]
     pub fn to(limit: usize) -> Self {
-        let old = ACCOUNT.get().limit;
+        let old = ACCOUNT.load().limit;
         set_limit(old.min(limit));
         Self(old)
     }
@@ -176,7 +182,7 @@ fn set_limit(limit: usize) {
 /// The phase of the running command.
 #[inline]
 pub fn phase() -> Phase {
-    ACCOUNT.get().phase
+    ACCOUNT.load().phase
 }
 
 /// Lets others preempt a command that has just begun. The caller must ask [`must_restart`] later.
@@ -196,13 +202,13 @@ pub fn advance(phase: Phase) {
 /// Whether another command has preempted this one, so that it must end without effect and run again.
 #[inline]
 pub fn must_restart() -> bool {
-    let account = ACCOUNT.get();
+    let account = ACCOUNT.load();
     account.denial == Some(Denial::Preempted) && account.phase == Phase::Restartable
 }
 
 /// Like [`must_restart`], but first asks the ledger whether another command waits for this one's memory.
 pub fn poll_preemption() -> bool {
-    if phase() == Phase::Restartable && ACCOUNT.get().loan.is_some_and(Loan::is_preempted) {
+    if phase() == Phase::Restartable && ACCOUNT.load().loan.is_some_and(Loan::is_preempted) {
         update(|account| account.denial = Some(Denial::Preempted));
     }
     must_restart()
@@ -211,7 +217,7 @@ pub fn poll_preemption() -> bool {
 /// Whether a request for memory has failed since [`forget_denial`].
 #[inline]
 pub fn was_denied() -> bool {
-    ACCOUNT.get().denial.is_some()
+    ACCOUNT.load().denial.is_some()
 }
 
 /// Records that the caller's own limit has refused memory.
@@ -230,7 +236,7 @@ pub fn forget_denial() {
 /// Shows the commands that wait for this one's memory that it still runs, so that they go on waiting.
 #[inline]
 pub fn show_life() {
-    if let Some(loan) = ACCOUNT.get().loan {
+    if let Some(loan) = ACCOUNT.load().loan {
         loan.show_life();
     }
 }
@@ -240,7 +246,7 @@ pub fn show_life() {
 #[cold]
 pub fn set_aside(_room: &Room, bytes: usize) {
     if phase() != Phase::Unlimited && bytes > ledger::step() {
-        let loan = ACCOUNT.get().loan.unwrap_or_else(Loan::begin);
+        let loan = ACCOUNT.load().loan.unwrap_or_else(Loan::begin);
         update(|account| *account = Account { loan: Some(loan), set_aside: bytes, ..*account });
     }
 }
@@ -248,7 +254,7 @@ pub fn set_aside(_room: &Room, bytes: usize) {
 /// Grants up to `bytes` of what [`set_aside`] has kept.
 #[inline]
 pub fn draw(bytes: impl FnOnce() -> usize) {
-    if ACCOUNT.get().set_aside > 0 {
+    if ACCOUNT.load().set_aside > 0 {
         let bytes = bytes();
         update(|account| {
             let bytes = bytes.min(account.set_aside);
@@ -263,8 +269,16 @@ pub fn draw(bytes: impl FnOnce() -> usize) {
 #[inline]
 pub(crate) fn audit() {
     if cfg!(debug_assertions) {
-        let allowed = ACCOUNT.get().granted.saturating_add(Priority::Low as usize * ledger::step());
-        OVERDRAWN.set(OVERDRAWN.get().max(spent().saturating_sub(allowed)));
+        let reserve = Priority::Low as usize * ledger::step();
+        let allowed = ACCOUNT.load().granted.saturating_add(reserve).saturating_add(TAKEN.load());
+        OVERDRAWN.store(OVERDRAWN.load().max(spent().saturating_sub(allowed)));
+    }
+}
+
+/// Lets [`audit`] allow for room that this thread has taken from the ledger itself.
+pub(crate) fn note_taken(bytes: usize) {
+    if cfg!(debug_assertions) {
+        TAKEN.store(TAKEN.load().saturating_add(bytes));
     }
 }
 
@@ -278,7 +292,7 @@ pub fn take_overdraft() -> usize {
 /// The bytes that the command has allocated so far, and not freed.
 #[inline]
 pub fn spent() -> usize {
-    (memory::of_thread() - ACCOUNT.get().base).max(0) as usize
+    (memory::of_thread() - ACCOUNT.load().base).max(0) as usize
 }
 
 /// Runs `work`, whose memory has a small fixed size and outlives the command, outside the budget.
@@ -298,7 +312,7 @@ pub fn reserve(bytes: usize) -> Result<(), Stop> {
 /// Whether the budget has room for `bytes` more. A refusal does not stop the command.
 #[inline]
 pub fn has_room(bytes: usize) -> bool {
-    let Account { granted, limit, .. } = ACCOUNT.get();
+    let Account { granted, limit, .. } = ACCOUNT.load();
     spent().saturating_add(bytes) <= granted.min(limit) || grant(bytes, phase(), limit)
 }
 
@@ -315,7 +329,7 @@ pub fn demand(bytes: usize) -> bool {
 
 #[inline]
 fn is_granted(bytes: usize) -> bool {
-    spent().saturating_add(bytes) <= ACCOUNT.get().granted
+    spent().saturating_add(bytes) <= ACCOUNT.load().granted
 }
 
 /// Asks the ledger for `bytes` and one more step, with the claim of `phase`.
@@ -328,14 +342,14 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
         return false;
     }
 
-    let mut account = ACCOUNT.get();
+    let mut account = ACCOUNT.load();
     let result = if needed > limit && !has_written {
         Err(Denial::Exhausted)
     } else if needed <= account.granted {
         return true;
     } else {
         let next_copy = memory::largest_growth().min(held);
-        let is_write = has_written && !IS_STOPPABLE.get();
+        let is_write = has_written && !IS_STOPPABLE.load();
         account.loan.get_or_insert_with(Loan::begin).extend(Request {
             held,
             wanted: bytes.saturating_add(ledger::step() + next_copy + account.set_aside),
@@ -348,7 +362,7 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
         Ok(()) => account.granted = needed.saturating_add(ledger::step()),
         Err(denial) => account.denial = Some(denial),
     }
-    ACCOUNT.set(account);
+    ACCOUNT.store(account);
     result.is_ok()
 }
 
@@ -361,13 +375,13 @@ pub fn check() -> Result<(), Stop> {
 /// Counts `steps` of work. Fails if the command must stop.
 #[inline]
 pub fn spend(steps: usize) -> Result<(), Stop> {
-    if let Some(reason) = STOPPED.get() {
+    if let Some(reason) = STOPPED.load() {
         return Err(reason);
     }
     reserve(0)?;
-    match STEPS_LEFT.get().checked_sub(steps) {
+    match STEPS_LEFT.load().checked_sub(steps) {
         Some(left) => {
-            STEPS_LEFT.set(left);
+            STEPS_LEFT.store(left);
             Ok(())
         }
         None => poll(),
@@ -377,22 +391,22 @@ pub fn spend(steps: usize) -> Result<(), Stop> {
 /// Counts `steps` of work. Returns false if a read has stopped, so that its result will be discarded.
 #[inline]
 pub fn should_continue(steps: usize) -> bool {
-    !IS_STOPPABLE.get() || spend(steps).is_ok()
+    !IS_STOPPABLE.load() || spend(steps).is_ok()
 }
 
 /// Whether the running code is inside [`stoppable`].
 #[inline]
 pub fn is_stoppable() -> bool {
-    IS_STOPPABLE.get()
+    IS_STOPPABLE.load()
 }
 
 /// Checks the deadline and polls the `Watch` immediately, such as before a long step. Fails if the
 /// command must stop.
 #[cold]
 pub fn poll() -> Result<(), Stop> {
-    STEPS_LEFT.set(STEPS);
+    STEPS_LEFT.store(STEPS);
     show_life();
-    if !IS_STOPPABLE.get() {
+    if !IS_STOPPABLE.load() {
         return Ok(());
     }
     if poll_preemption() {
@@ -402,20 +416,20 @@ pub fn poll() -> Result<(), Stop> {
     let reason = WATCH.with_borrow(|watch| {
         let watch = watch.as_ref()?;
         let now_ns = watch.now_ns();
-        let first_ns = FIRST_POLL_NS.get().unwrap_or(now_ns);
-        FIRST_POLL_NS.set(Some(first_ns));
+        let first_ns = FIRST_POLL_NS.load().unwrap_or(now_ns);
+        FIRST_POLL_NS.store(Some(first_ns));
         let elapsed_ns = now_ns - first_ns;
-        watch.poll(elapsed_ns).or((now_ns > DEADLINE_NS.get()).then_some(Stop::Deadline))
+        watch.poll(elapsed_ns).or((now_ns > DEADLINE_NS.load()).then_some(Stop::Deadline))
     });
-    STOPPED.get().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
+    STOPPED.load().or(reason).map_or(Ok(()), |reason| Err(stop(reason)))
 }
 
 /// Stops the running read, unless it has stopped already. Returns the first reason.
 #[cold]
 pub fn stop(reason: Stop) -> Stop {
-    let reason = STOPPED.get().unwrap_or(reason);
-    if IS_STOPPABLE.get() {
-        STOPPED.set(Some(reason));
+    let reason = STOPPED.load().unwrap_or(reason);
+    if IS_STOPPABLE.load() {
+        STOPPED.store(Some(reason));
     }
     reason
 }
@@ -423,9 +437,9 @@ pub fn stop(reason: Stop) -> Stop {
 /// Runs work that changes nothing, and so may end at any point. Fails if it was stopped.
 #[inline]
 pub fn stoppable<R>(read: impl FnOnce() -> R) -> Result<R, Stop> {
-    let _read = Read { is_nested: IS_STOPPABLE.replace(true) };
+    let _read = Read { is_nested: IS_STOPPABLE.swap(true) };
     let result = read();
-    STOPPED.get().map_or(Ok(result), Err)
+    STOPPED.load().map_or(Ok(result), Err)
 }
 
 /// Ends a stoppable read, also when an error of the Lua interpreter unwinds through it.
@@ -438,8 +452,8 @@ impl Drop for Read {
     fn drop(&mut self) {
         // A nested read leaves the reason in place, so that the outer read stops too.
         if !self.is_nested {
-            IS_STOPPABLE.set(false);
-            STOPPED.set(None);
+            IS_STOPPABLE.store(false);
+            STOPPED.store(None);
         }
     }
 }
@@ -447,17 +461,17 @@ impl Drop for Read {
 /// Runs side work of a command, such as indexing, with a separate memory budget of the same size.
 /// Only that budget can stop the work.
 pub fn with_separate_budget<R>(work: impl FnOnce() -> R) -> R {
-    let outer = ACCOUNT.get();
+    let outer = ACCOUNT.load();
     set_limit(outer.limit.saturating_add(spent()));
     advance(Phase::Running);
-    let was_stoppable = IS_STOPPABLE.replace(false);
+    let was_stoppable = IS_STOPPABLE.swap(false);
     let stopped = STOPPED.take();
 
     let result = work();
 
     update(|account| *account = Account { loan: account.loan, granted: account.granted, ..outer });
-    IS_STOPPABLE.set(was_stoppable);
-    STOPPED.set(stopped);
+    IS_STOPPABLE.store(was_stoppable);
+    STOPPED.store(stopped);
     result
 }
 
@@ -469,7 +483,7 @@ pub struct Watched(());
 impl Watched {
     /// Installs the watch of one command.
     pub fn by(watch: Arc<dyn Watch>) -> Self {
-        FIRST_POLL_NS.set(None);
+        FIRST_POLL_NS.store(None);
         let old = WATCH.replace(Some(watch));
         debug_assert!(old.is_none(), "a command has one watch");
         Self(())
@@ -492,7 +506,7 @@ impl Deadline {
     pub fn after_ms(limit_ms: u64) -> Self {
         let now_ns = WATCH.with_borrow(|watch| Some(watch.as_ref()?.now_ns()));
         if let Some(now_ns) = now_ns.filter(|_| limit_ms > 0) {
-            DEADLINE_NS.set(now_ns + limit_ms.saturating_mul(1_000_000));
+            DEADLINE_NS.store(now_ns + limit_ms.saturating_mul(1_000_000));
         }
         Self(())
     }
@@ -500,9 +514,9 @@ impl Deadline {
     /// Ends the limit. Returns whether it has stopped the work, which is then incomplete.
     #[must_use]
     pub fn end(self) -> bool {
-        let has_passed = STOPPED.get() == Some(Stop::Deadline);
+        let has_passed = STOPPED.load() == Some(Stop::Deadline);
         if has_passed {
-            STOPPED.set(None);
+            STOPPED.store(None);
         }
         has_passed
     }
@@ -510,7 +524,7 @@ impl Deadline {
 
 impl Drop for Deadline {
     fn drop(&mut self) {
-        DEADLINE_NS.set(Ticks::MAX);
+        DEADLINE_NS.store(Ticks::MAX);
     }
 }
 

@@ -115,6 +115,8 @@ bitflags! {
         const CHANGES_SUBSCRIPTIONS = 1 << 39;
         /// In a cluster, the command concerns all primaries: see [`crate::parts`].
         const ALL_NODES = 1 << 40;
+        /// The command keeps memory that is not data. `maxmemory` does not refuse it, but a full container does.
+        const KEEPS_MEMORY = 1 << 41;
         /// `LOADS_VALUE` and `COMPANIONS` combined. A script or transaction whose commands together
         /// have both flags needs exclusive mode.
         const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();

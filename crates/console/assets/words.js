@@ -564,6 +564,8 @@ export const zh = {
   'It has stopped applying them at {0}. Give it as much memory as the primary has.':
     '它在 {0} 处停止了应用写入。请给它与主节点一样多的内存。',
   'The server has reached its limit of {0}, and holds writes back': '服务器已达到 {0} 的上限，写入被暂缓',
+  'The data and other processes fill the container or the machine. Give it more memory, delete keys, or evict them at a lower maxmemory.':
+    '数据和其他进程占满了容器或机器。请增加内存、删除键，或调低 maxmemory 以便淘汰。',
   'Who has the memory': '内存被谁占用',
   'Holder': '持有者',
   '{0} are in use that eviction cannot free': '有 {0} 内存无法通过淘汰释放',

@@ -48,9 +48,12 @@ pub enum LoadError {
     /// A known part of the format that Ochre does not support, with its name.
     #[error("{0} is not supported")]
     LeftOut(&'static str),
-    /// A roaring bitmap whose string, of this many bytes, does not fit into memory.
-    #[error("a roaring bitmap needs {0} bytes as a string, and that much memory is not left")]
-    BitmapTooLarge(u64),
+    /// A value does not fit into memory. With it, the data would take at least this many bytes.
+    #[error("a value does not fit into memory: with it, the data needs over {} MB", .0 >> 20)]
+    NoRoom(usize),
+    /// A record is too long to be kept. The reader handles this itself: see [`crate::LongRecords`].
+    #[error("a record is too long")]
+    LongRecord,
     /// A value of an unsupported module type, with the type's name.
     #[error("the value belongs to module type '{0}', which is not there")]
     Module(String),

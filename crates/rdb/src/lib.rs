@@ -39,7 +39,9 @@ pub use dump::{dump, restore};
 pub use error::LoadError;
 pub use format::{Content, Dialect, Family};
 pub use load::LoadedValue;
-pub use reader::{Foreign, Item, Loaded, Piece, RdbReader, ReadOptions, Records, Stage};
+pub use reader::{
+    Foreign, Item, Loaded, LongRecords, Piece, RdbReader, ReadOptions, Records, Stage,
+};
 pub use record::{KeyMeta, ValueRef, head_foreign_to};
 pub use save::{
     KeysEncoder, PartsEncoder, encode_key, encode_module_key, encode_string_head, save_value,

@@ -12,13 +12,14 @@
 
 use std::io::Read;
 
+use ochre_base::ledger::{self, holder};
 use ochre_types::module::{
     Corrupt, ModuleAux, ModuleType, ModuleValue, Part, RdbName, module_types,
 };
 
 use crate::error::{LoadError, Result};
 use crate::format::{Dialect, kind};
-use crate::load::Input;
+use crate::load::{Input, reserve};
 use crate::save::{put_len, put_string};
 
 const END: u64 = 0;
@@ -54,7 +55,11 @@ pub(crate) fn kind_of(value: &dyn ModuleValue) -> u8 {
     if value.module_type().rdb == RdbName::ARRAY { kind::ARRAY } else { kind::MODULE }
 }
 
-/// Appends a value. `after_part` may take bytes out of `out`.
+/// A part, and its compressed copy, each in a buffer that doubles, need so many times a value's size.
+const COPIES: usize = 5;
+
+/// Appends a value. `after_part` may take bytes out of `out`. Without room for its copies, a large value is
+/// written in pieces, and not compressed.
 pub(crate) fn save(
     out: &mut Vec<u8>,
     value: &dyn ModuleValue,
@@ -69,10 +74,22 @@ pub(crate) fn save(
     }
 
     put_len(out, id_of(value.module_type().rdb));
-    value.save(&mut |part| {
-        put_part(out, &part, dialect);
-        after_part(out);
-    });
+    let bytes = value.heap_bytes();
+    let room = (bytes > ledger::step()).then(|| ledger::take::<holder::Snapshot>(COPIES * bytes));
+    let mut len = 0;
+    if matches!(room, Some(Err(_))) && value.save_in_pieces(&mut |piece| len += piece.len()) {
+        put_len(out, STRING);
+        put_len(out, len as u64);
+        value.save_in_pieces(&mut |piece| {
+            out.extend_from_slice(piece);
+            after_part(out);
+        });
+    } else {
+        value.save(&mut |part| {
+            put_part(out, &part, dialect);
+            after_part(out);
+        });
+    }
     put_len(out, END);
 }
 
@@ -112,7 +129,16 @@ fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
 /// Loads the value that comes next, from its ID on.
 pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>> {
     let known = find(input.read_len()?)?;
-    let value = load_parts(known, || read_part(input)?.ok_or(BROKEN))?;
+    let mut _room = None;
+    let value = load_parts(known, || {
+        let part = read_part(input)?.ok_or(BROKEN)?;
+        if let (Part::String(bytes), true) = (&part, input.asks) {
+            // The loader copies it.
+            _room = None;
+            _room = reserve(bytes.len())?;
+        }
+        Ok(part)
+    })?;
     if input.read_len()? == END { Ok(value) } else { Err(BROKEN) }
 }
 

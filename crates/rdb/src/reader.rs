@@ -45,11 +45,19 @@ pub struct ReadOptions {
     pub relaxed: bool,
     /// File size in bytes, if known. Lengths that exceed it are rejected immediately.
     pub size: Option<u64>,
+    /// The treatment of long records.
+    pub long_records: LongRecords,
 }
 
 impl Default for ReadOptions {
     fn default() -> Self {
-        Self { limits: Limits::default(), checksum: true, relaxed: true, size: None }
+        Self {
+            limits: Limits::default(),
+            checksum: true,
+            relaxed: true,
+            size: None,
+            long_records: LongRecords::Kept,
+        }
     }
 }
 
@@ -111,6 +119,18 @@ pub enum Item {
     End,
 }
 
+/// What [`RdbReader::next_piece`] does with a key's record of more than so many bytes. The record and the
+/// value that is decoded from it would need the memory twice.
+#[derive(Debug, Clone, Copy)]
+pub enum LongRecords {
+    /// It is a record like any other.
+    Kept,
+    /// It is decoded while it is read, and returned as an [`Item::Key`].
+    Decoded(usize),
+    /// It is passed over.
+    Skipped(usize),
+}
+
 /// The result of [`RdbReader::next_piece`].
 #[derive(Debug)]
 pub enum Piece {
@@ -118,7 +138,7 @@ pub enum Piece {
     Record,
     /// A key of an unknown module type. It was skipped.
     Foreign(Foreign),
-    /// Any item other than a key.
+    /// Any item other than a key, or a key of [`LongRecords::Decoded`].
     Item(Item),
 }
 
@@ -459,14 +479,23 @@ impl<R: Read> RdbReader<R> {
     /// Reads the next item, but appends a key's raw record and metadata to `records` instead of
     /// decoding it. Keeps returning [`Item::End`] after the end of the file.
     pub fn next_piece(&mut self, records: &mut Vec<u8>) -> Result<Piece> {
+        loop {
+            if let Some(piece) = self.piece(records)? {
+                return Ok(piece);
+            }
+        }
+    }
+
+    /// The next piece; `None` for a key that is passed over.
+    fn piece(&mut self, records: &mut Vec<u8>) -> Result<Option<Piece>> {
         if self.over {
-            return Ok(Piece::Item(Item::End));
+            return Ok(Some(Piece::Item(Item::End)));
         }
 
         let start = records.len();
         let began_at = self.offset();
         self.input.keep(std::mem::take(records));
-        let mut walked = self.walk_record();
+        let mut walked = self.walk_record(start);
         *records = self.input.kept();
 
         if let Ok(Walked::CompactHash { kind, kind_at }) = walked {
@@ -479,21 +508,51 @@ impl<R: Read> RdbReader<R> {
         if walked.is_err() && self.stage == Stage::Value {
             self.failed_key = key_of(&records[start..]).ok();
         }
+        if matches!(walked, Err(LoadError::LongRecord)) {
+            self.input.unread(records.split_off(start));
+            records.shrink_to_fit();
+            let piece = self.long_record().or_else(|error| self.foreign(error))?;
+            self.failed_key = None;
+            return Ok(piece);
+        }
         if !matches!(walked, Ok(Walked::Record)) {
             records.truncate(start);
         }
-        if let (Err(LoadError::Module(name)), Some(kind::MODULE)) = (&walked, self.kind) {
-            let key = self.failed_key.take().unwrap_or_default();
-            return Ok(Piece::Foreign(Foreign { key, module_type: name.clone() }));
+
+        match walked {
+            Ok(Walked::Record | Walked::CompactHash { .. }) => Ok(Some(Piece::Record)),
+            Ok(Walked::Aux(name)) => {
+                let value = self.input.string()?;
+                Ok(Some(Piece::Item(Item::Aux { name, value })))
+            }
+            Ok(Walked::Fact(fact)) => Ok(Some(Piece::Item(self.fact(fact)?))),
+            Err(error) => self.foreign(error),
+        }
+    }
+
+    /// Reads a long record again from its start, without keeping it.
+    fn long_record(&mut self) -> Result<Option<Piece>> {
+        if let LongRecords::Skipped(_) = self.options.long_records {
+            return self.walk_record(0).map(|_| None);
         }
 
-        match walked? {
-            Walked::Record | Walked::CompactHash { .. } => Ok(Piece::Record),
-            Walked::Aux(name) => {
-                let value = self.input.string()?;
-                Ok(Piece::Item(Item::Aux { name, value }))
+        self.input.asks = true;
+        let item = self.step();
+        self.input.asks = false;
+        if let (Err(LoadError::Module(_)), Some(kind::MODULE)) = (&item, self.kind) {
+            crate::module::skip_parts(&mut self.input)?;
+        }
+        Ok(item?.map(Piece::Item))
+    }
+
+    /// Returns the key of an unknown module type that has just been skipped, or else the error.
+    fn foreign(&mut self, error: LoadError) -> Result<Option<Piece>> {
+        match error {
+            LoadError::Module(module_type) if self.kind == Some(kind::MODULE) => {
+                let key = self.failed_key.take().unwrap_or_default();
+                Ok(Some(Piece::Foreign(Foreign { key, module_type })))
             }
-            Walked::Fact(fact) => self.fact(fact).map(Piece::Item),
+            other => Err(other),
         }
     }
 
@@ -503,8 +562,8 @@ impl<R: Read> RdbReader<R> {
         Ok(save_value(records, ValueRef::Hash(hash.view()), &Dialect::REDIS_8.compress(false)))
     }
 
-    /// Skips a key's record, or reports a non-key item.
-    fn walk_record(&mut self) -> Result<Walked> {
+    /// Skips a key's record, which the input keeps from `start` on, or reports a non-key item.
+    fn walk_record(&mut self, start: usize) -> Result<Walked> {
         loop {
             self.stage = Stage::Type;
             let input = &mut self.input;
@@ -534,6 +593,11 @@ impl<R: Read> RdbReader<R> {
                     self.family.check_kind(self.version, kind)?;
                     if (kind::COMPACT_HASH_LISTPACK..=kind::COMPACT_HASH_REF).contains(&kind) {
                         return Ok(Walked::CompactHash { kind, kind_at });
+                    }
+                    if let LongRecords::Decoded(most) | LongRecords::Skipped(most) =
+                        self.options.long_records
+                    {
+                        input.limit_kept(start + most);
                     }
                     return skip::value(input, kind, self.family).map(|()| Walked::Record);
                 }

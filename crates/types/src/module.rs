@@ -156,6 +156,11 @@ pub trait ModuleValue: Any + Debug + Send + Sync {
     /// Passes the value's parts to `put`, in order. Equal values must give equal parts.
     fn save(&self, put: &mut dyn FnMut(Part<'_>));
 
+    /// Passes the value's only part, which is a string, to `put` in pieces. Returns false if the type cannot do that.
+    fn save_in_pieces(&self, _put: &mut dyn FnMut(&[u8])) -> bool {
+        false
+    }
+
     /// Passes the parts that DEBUG DIGEST covers. A type leaves out what a replica may hold differently.
     fn digest(&self, put: &mut dyn FnMut(Part<'_>)) {
         self.save(put);

@@ -124,7 +124,7 @@ holders! {
     /// The names, subscriptions and blocking commands of connections.
     Sessions   "sessions"    No      Low       Never;
     /// The keys that clients track, watch or wait for.
-    Tracking   "tracking"    No      Low       Never;
+    Tracking   "tracking"    No      Low       Drop;
     /// The server's own tables and buffers, such as the slow log, cursors, and the buffer of the AOF.
     Server     "server"      No      Low       Never;
 }

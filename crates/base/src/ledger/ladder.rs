@@ -5,7 +5,7 @@ use super::holder::Priority;
 /// Steps of free memory below which no write may add data.
 pub(super) const CRITICAL_STEPS: usize = 8;
 /// Steps of free memory below which the kernel is about to kill the process.
-const EXHAUSTED_STEPS: usize = 4;
+pub(super) const EXHAUSTED_STEPS: usize = 4;
 
 /// The closeness of the process to its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ impl Pressure {
 pub enum Response {
     /// Warm keys are compressed too.
     Compress,
-    /// Spare memory is freed: empty buffers, and the log for a node that has fallen silent.
+    /// Spare memory is freed: empty buffers, tracked keys, and the log for a node that has fallen silent.
     Drop,
     /// Connections are read in small pieces, and a pipeline pauses until its replies have been read.
     StopReading,
@@ -90,9 +90,10 @@ impl Balance {
         usize::try_from(needed as i128 - i128::from(self.free)).unwrap_or(0)
     }
 
-    /// The bytes that closed connections must free.
+    /// The bytes that closed connections must free. A promise is no reason, because its bytes count twice for a
+    /// moment after their allocation.
     pub(super) fn deficit(&self) -> usize {
-        self.lack(0, EXHAUSTED_STEPS).max(self.overdue)
+        self.lack(0, EXHAUSTED_STEPS).saturating_sub(self.promised).max(self.overdue)
     }
 
     pub(super) fn pressure(&self) -> Pressure {
@@ -146,6 +147,7 @@ mod tests {
             ["normal", "tight", "tight", "critical", "critical", "exhausted", "exhausted"]
         );
         assert_eq!(of(-5, 0).deficit(), 9);
+        assert_eq!(Balance { promised: 9, ..of(-5, 0) }.pressure(), Pressure::Critical);
         assert_eq!(Balance { is_claimed: true, ..of(900, 0) }.pressure(), Pressure::Tight);
         assert_eq!(Balance { overdue: 7, ..of(900, 0) }.pressure(), Pressure::Exhausted);
     }

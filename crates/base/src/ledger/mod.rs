@@ -1,7 +1,8 @@
 //! The ledger of memory: who has how much, who gets more, and what happens when little is left.
 //!
-//! - [`holder`] is the table of all that can have memory. A [`Held`] declares a holder's bytes.
-//! - [`take`] gets room for more. The room is promised to the calling thread, which uses it up as it allocates.
+//! - [`holder`] is the table of all that can have memory. [`Held::take`] gives a holder bytes until it drops the guard.
+//! - [`take`] is the first half of that, for a buffer that grows: it promises room to the calling thread, which uses
+//!   it up as it allocates.
 //!   A client that can wait for room makes a [`Claim`]. A running command takes a loan, through [`crate::token`].
 //! - [`calls_for`] says which of the [`Response`]s the [`Pressure`] calls for. It is the one test for "too full".
 //!   `maxmemory` is a second limit, only for the data: see [`data_max`] and [`fill`].
@@ -36,7 +37,7 @@ pub use self::books::PATIENCE;
 use self::books::{Books, Id};
 pub(crate) use self::books::{Denial, Request};
 use self::holder::{Counts, Holder, Priority, ROWS, Row};
-use self::ladder::{Balance, CRITICAL_STEPS};
+use self::ladder::{Balance, CRITICAL_STEPS, EXHAUSTED_STEPS};
 pub use self::ladder::{Fill, Pressure, Response};
 pub(crate) use self::loan::Loan;
 pub use self::loan::{is_contended, wake_after_contention};
@@ -49,6 +50,8 @@ use crate::memory;
 const SMALL: usize = 64 << 10;
 /// The time for which a thorough measurement stands for the next one. Thousands of clients may be retrying.
 const MEASUREMENT_AGE: Duration = Duration::from_millis(2);
+/// The bytes that a load leaves for its other threads, and for the pages of its file.
+const LOAD_MARGIN: usize = 2 << 20;
 
 static LEDGER: Local<LazyLock<Ledger>> = Local::new(LazyLock::new(Ledger::default));
 
@@ -208,6 +211,12 @@ impl<H: Holder> Held<H> {
         held
     }
 
+    /// Takes the room for `bytes`, lets `allocate` use it, and declares them. It never waits.
+    pub fn take<T>(bytes: usize, allocate: impl FnOnce() -> T) -> Result<(T, Self), Lack> {
+        let _room = take::<H>(bytes)?;
+        Ok((allocate(), Self::new(bytes)))
+    }
+
     /// The declared bytes.
     pub fn bytes(&self) -> usize {
         self.0
@@ -257,6 +266,10 @@ pub struct Room {
     _thread: PhantomData<*const ()>,
 }
 
+impl Room {
+    const UNRECORDED: Self = Self { outer: None, _thread: PhantomData };
+}
+
 impl Drop for Room {
     #[inline]
     fn drop(&mut self) {
@@ -282,6 +295,28 @@ pub fn take<H: Holder>(bytes: usize) -> Result<Room, Lack> {
     take_with(H::ROW.priority, bytes)
 }
 
+/// Like [`take`], for a load, which can neither wait nor leave data out. It goes on until the memory is nearly
+/// exhausted. With swap space it is never refused, because the kernel may let it go on.
+#[inline]
+pub fn take_for_load(bytes: usize) -> Result<Room, Lack> {
+    if bytes <= step() && pressure() == Pressure::Normal {
+        return Ok(Room::UNRECORDED);
+    }
+    take_last(bytes.saturating_add(LOAD_MARGIN))
+}
+
+#[cold]
+fn take_last(bytes: usize) -> Result<Room, Lack> {
+    // A refusal ends the load, so it must not rest on an old measurement.
+    if bytes > step() + LOAD_MARGIN || sheet().balance().lack(bytes, EXHAUSTED_STEPS) > 0 {
+        measure_for(bytes, EXHAUSTED_STEPS);
+        let has_swap = || ochre_os::platform::free_swap().is_some_and(|bytes| bytes > 0);
+        return take_measured(bytes, EXHAUSTED_STEPS)
+            .or_else(|lack| if has_swap() { Ok(Room::UNRECORDED) } else { Err(lack) });
+    }
+    Ok(Room::UNRECORDED)
+}
+
 /// Like [`take`], for a caller that learns the priority only at run time.
 #[inline]
 pub fn take_with(priority: Priority, bytes: usize) -> Result<Room, Lack> {
@@ -292,7 +327,7 @@ pub fn take_with(priority: Priority, bytes: usize) -> Result<Room, Lack> {
     };
     if bytes <= most {
         // The thread looks at the balance after each step of such requests.
-        return Ok(Room { outer: None, _thread: PhantomData });
+        return Ok(Room::UNRECORDED);
     }
     take_measured(bytes, priority as usize)
 }
@@ -317,6 +352,7 @@ fn take_measured(bytes: usize, steps: usize) -> Result<Room, Lack> {
         return Err(Lack { bytes: lack, returnable, is_small });
     }
 
+    crate::token::note_taken(bytes);
     let outer = sheet::promise();
     sheet.set_promise(outer + bytes);
     Ok(Room { outer: Some(outer), _thread: PhantomData })

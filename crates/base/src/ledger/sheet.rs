@@ -11,6 +11,7 @@ use ochre_os::simulation::{PROCESSES_MAX, charged_process};
 
 use super::holder::{Priority, ROWS, Relief};
 use super::ladder::{Balance, Pressure};
+use crate::local_cell::LocalCell;
 use crate::memory;
 use crate::padded::CachePadded;
 
@@ -96,8 +97,8 @@ pub(super) fn sheet() -> &'static Sheet {
 /// to reuse those pages, and no task could purge them in time. So each thread looks after each step.
 #[inline]
 pub fn note_growth(bytes: usize) {
-    match UNTIL_LOOK.get().checked_sub(bytes) {
-        Some(left) => UNTIL_LOOK.set(left),
+    match UNTIL_LOOK.load().checked_sub(bytes) {
+        Some(left) => UNTIL_LOOK.store(left),
         None => look(bytes),
     }
 }
@@ -110,7 +111,7 @@ fn look(bytes: usize) {
         return;
     }
     // A measurement allocates too.
-    UNTIL_LOOK.set(usize::MAX);
+    UNTIL_LOOK.store(usize::MAX);
     crate::token::audit();
 
     let sheet = sheet();
@@ -125,12 +126,12 @@ fn look(bytes: usize) {
     {
         sheet.measure(bytes);
     }
-    UNTIL_LOOK.set(step);
+    UNTIL_LOOK.store(step);
 }
 
 /// The bytes that are promised to this thread, and that it has not allocated yet.
 pub(super) fn promise() -> usize {
-    let (bytes, end) = PROMISE.get();
+    let (bytes, end) = PROMISE.load();
     bytes.min((end - memory::of_thread()).max(0) as usize)
 }
 
@@ -164,7 +165,7 @@ impl Sheet {
     /// Replaces the promise to this thread. The thread uses it up as it allocates.
     pub(super) fn set_promise(&self, bytes: usize) {
         let end = memory::of_thread().saturating_add_unsigned(bytes as u64);
-        let (old, _) = PROMISE.replace((bytes, end));
+        let (old, _) = PROMISE.swap((bytes, end));
         if bytes != old {
             self.promised.fetch_add(bytes.wrapping_sub(old), SeqCst);
         }

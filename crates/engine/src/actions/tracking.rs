@@ -18,6 +18,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::ledger::{self, Response};
 use ochre_base::memory::Working;
 use ochre_base::recipient::Recipient;
 use ochre_command::pending::Pushes;
@@ -120,13 +121,16 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
     }
 }
 
-/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. Evicts any
-/// number while they hold too many bytes. Busy shards are skipped.
-pub fn trim(engine: &Engine, worker: &mut Worker, max: u64, mut left: usize) {
-    let max = i64::try_from(max).unwrap_or(i64::MAX);
+/// Evicts up to `left` keys from the tracking tables, while they exceed `tracking-table-max-keys` or memory is
+/// tight. Evicts any number while they hold too many bytes. Busy shards are skipped.
+pub fn trim(engine: &Engine, worker: &mut Worker, mut left: usize) {
+    let max = worker.runtime.settings.tracking_table_max_keys;
+    let max = i64::try_from(max).ok().filter(|max| *max > 0).unwrap_or(i64::MAX);
     let bytes_max = max.saturating_mul(KEY_BYTES).max(TABLE_BYTES_MIN);
-    let is_too_large =
-        |size: TableSize, left: usize| (left > 0 && size.keys > max) || size.bytes > bytes_max;
+    let spared = if ledger::calls_for(Response::Drop) { ledger::step() as i64 } else { i64::MAX };
+    let is_too_large = |size: TableSize, left: usize| {
+        (left > 0 && (size.keys > max || size.memory() > spared)) || size.bytes > bytes_max
+    };
 
     let mut empty = 0;
     let mut at = worker.work.rng.next_u64() as usize % engine.shards.count();
@@ -153,10 +157,12 @@ pub fn trim(engine: &Engine, worker: &mut Worker, max: u64, mut left: usize) {
 
 /// Trims full tables before a tracking session's command, as Redis and Valkey do.
 #[cold]
-pub(crate) fn trim_for_command(cx: &mut Context<'_>) {
-    let max = cx.worker.runtime.settings.tracking_table_max_keys;
-    if max > 0 && cx.session.tracking.is_some() {
-        trim(cx.engine, cx.worker, max, TRIM);
+pub(crate) fn trim_for_command(cx: &mut Context<'_>, args: &[&[u8]]) {
+    if cx.session.tracking.is_some() {
+        // More keys must be able to go than the command can add.
+        let queued = cx.session.multi.as_ref().map_or(0, |multi| multi.queue.len());
+        let is_tight = ledger::calls_for(Response::Drop);
+        trim(cx.engine, cx.worker, TRIM + if is_tight { args.len() + queued } else { 0 });
     }
 }
 

@@ -1,5 +1,6 @@
 //! MEMORY DOCTOR, MALLOC-STATS, PREFIXES, PURGE, STATS, USAGE.
 
+use ochre_base::ledger::{self, Response};
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
@@ -157,6 +158,9 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             "The process holds half as much again as it uses: memory freed lately goes back to the \
              system within seconds; MEMORY PURGE does it now.",
         );
+    }
+    if ledger::calls_for(Response::HoldWrites) {
+        findings.push("The container or the machine is full. INFO memory lists the holders.");
     }
     if maxmemory > 0 && used > maxmemory - maxmemory / 10 {
         findings.push("Less than a tenth of maxmemory is left.");

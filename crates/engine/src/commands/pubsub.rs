@@ -16,6 +16,7 @@ const LISTEN: Flags = Flags::PUBSUB
     .union(Flags::NOSCRIPT)
     .union(Flags::LOADING)
     .union(Flags::STALE);
+const SUBSCRIBES: Flags = LISTEN.union(Flags::KEEPS_MEMORY);
 const PUBLISH: Flags = Flags::PUBSUB
     .union(Flags::LOADING)
     .union(Flags::STALE)
@@ -32,7 +33,7 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: SessionFn) -> Se
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    row("subscribe", -2, LISTEN, subscribe)
+    row("subscribe", -2, SUBSCRIBES, subscribe)
         .docs(
             "2.0.0",
             "Subscribes to channels.",
@@ -50,7 +51,7 @@ pub const COMMANDS: &[SessionRow] = &[
             "[channel [channel ...]]",
         )
         .with(Flags::ALLOW_SUBSCRIBED),
-    row("psubscribe", -2, LISTEN, psubscribe)
+    row("psubscribe", -2, SUBSCRIBES, psubscribe)
         .docs(
             "2.0.0",
             "Subscribes to all channels that match glob patterns.",
@@ -68,7 +69,7 @@ pub const COMMANDS: &[SessionRow] = &[
             "[pattern [pattern ...]]",
         )
         .with(Flags::ALLOW_SUBSCRIBED),
-    row("ssubscribe", -2, LISTEN, ssubscribe)
+    row("ssubscribe", -2, SUBSCRIBES, ssubscribe)
         .docs(
             "7.0.0",
             "Subscribes to shard channels.",

@@ -159,7 +159,7 @@ const SCRIPT: &[SessionRow] = &[
         .also(Categories::SCRIPTING)
         .docs("2.6.0", "Stops a running script that has not written yet.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
-    sub("load", 3, ASK.union(Flags::STALE), load)
+    sub("load", 3, ASK.union(Flags::STALE).union(Flags::KEEPS_MEMORY), load)
         .docs(
             "2.6.0",
             "Caches a script without running it, and returns its SHA1 digest.",

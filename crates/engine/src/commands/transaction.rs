@@ -58,7 +58,7 @@ pub const COMMANDS: &[SessionRow] = &[
         ),
     SessionRow::retryable("watch", -2, FAST.union(Flags::NO_MULTI), Group::Transactions, watch)
         .copies(Copies::Twice)
-        .with(Flags::NOT_QUEUED)
+        .with(Flags::NOT_QUEUED.union(Flags::KEEPS_MEMORY))
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO)])
         .docs(
             "2.2.0",

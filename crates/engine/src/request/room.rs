@@ -32,6 +32,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(crate) const LARGE_BATCH: usize = 16 << 10;
 /// The largest input buffer of an ordinary command, in bytes.
 const ORDINARY_INPUT: usize = 64 << 10;
+/// The commands that keep memory after their end.
+const ADDS: Flags = Flags::DENYOOM.union(Flags::KEEPS_MEMORY);
 
 const AT_LIMIT: ReplyError = ReplyError::fixed(
     "OOM command not allowed when the memory of the container or the machine is full.",
@@ -121,7 +123,9 @@ fn press(
     lack: ledger::Lack,
     evict: Evict,
 ) -> Result<(), Shortage> {
-    let evictable = eviction::evictable_bytes(engine, worker);
+    // Clients that do not read would take all that eviction frees, so beyond a share they are closed instead.
+    let is_flooded = ledger::bytes::<holder::Output>() > ledger::size() / 4;
+    let evictable = if is_flooded { 0 } else { eviction::evictable_bytes(engine, worker) };
     let gives_up = match claim {
         None => lack.bytes + want.later > evictable + lack.returnable.saturating_sub(want.own),
         Some(claim) => claim.age() >= WAIT_MAX,
@@ -214,7 +218,7 @@ pub(crate) fn for_command(
     let is_small = bytes <= ledger::step();
     let may_add = |cx: &Context<'_>, flags| gate::any_has(cx, request, flags);
     let may_grow = (!is_small || ledger::calls_for(Response::HoldWrites))
-        && may_add(cx, Flags::DENYOOM | Flags::RUNS_SCRIPT);
+        && may_add(cx, ADDS | Flags::RUNS_SCRIPT);
     if is_small && !may_grow {
         cx.session.claim = None;
         return Ok(None);
@@ -225,7 +229,7 @@ pub(crate) fn for_command(
         Ok(room) => Ok(Some(Reservation { room, bytes, first_bytes })),
         Err(Shortage::Wait) => Err(Stop::Wait(&wait::MEMORY)),
         Err(Shortage::Refused) if !is_small => Err(OVER_BUDGET.into()),
-        Err(Shortage::Refused) if may_add(cx, Flags::DENYOOM) => Err(AT_LIMIT.into()),
+        Err(Shortage::Refused) if may_add(cx, ADDS) => Err(AT_LIMIT.into()),
         Err(Shortage::Refused) => {
             // As above `maxmemory`, the script runs, and may only read and delete.
             cx.worker.is_out_of_memory = true;

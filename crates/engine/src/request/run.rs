@@ -97,7 +97,7 @@ fn attempt<'a>(
     }
     // The gate may have evicted keys. Their invalidations precede the reply, as in Redis.
     if armed.gets_pushes {
-        tracking::trim_for_command(cx);
+        tracking::trim_for_command(cx, args);
         inbox::deliver(cx);
     }
     if let Err(reason) = verdict {

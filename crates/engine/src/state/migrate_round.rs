@@ -1,16 +1,21 @@
 //! One round of MIGRATE: a batch of serialized keys. An event loop hands it to the thread that
 //! talks to the target, and gets it back with the replies.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::ledger::{Held, holder};
 use ochre_base::recipient::Recipient;
 use ochre_families::dump::Form;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
 use ochre_resp::{Protocol, Reply};
 
 use crate::state::migrations::KeyPause;
+
+/// The bytes from which a payload is sent from its own buffer.
+const LARGE_PAYLOAD: usize = 64 << 10;
 
 /// Credentials for the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +119,8 @@ pub struct Put {
     pub replace: bool,
     /// The target is importing the key's slot, so the command needs ASKING.
     pub asks: bool,
+    /// The payload would otherwise count as data, and evict keys.
+    pub(crate) _size: Held<holder::Server>,
 }
 
 /// One key of a round.
@@ -127,15 +134,26 @@ pub struct Item {
 }
 
 impl Item {
-    /// Appends the command for the target.
-    fn write(&self, out: &mut Vec<u8>) {
+    /// Appends the command for the target. A large payload ends `out`, and goes to `parts` without a copy.
+    fn write<'a>(&'a self, out: &mut Vec<u8>, parts: &mut Vec<Cow<'a, [u8]>>) {
         let Some(put) = &self.put else {
             return write_command(out, &[b"DEL", &self.name]);
         };
-        let ttl = put.ttl_ms.to_string();
-        let name: &[u8] = if put.asks { b"RESTORE-ASKING" } else { b"RESTORE" };
-        let words: [&[u8]; 5] = [name, &self.name, ttl.as_bytes(), &put.payload, b"REPLACE"];
-        write_command(out, &words[..if put.replace { 5 } else { 4 }]);
+        let mut reply = Reply::new(out, Protocol::Resp2);
+        reply.array(if put.replace { 5 } else { 4 });
+        reply.bulk(if put.asks { "RESTORE-ASKING" } else { "RESTORE" });
+        reply.bulk(&self.name);
+        reply.bulk(put.ttl_ms.to_string());
+
+        if put.payload.len() < LARGE_PAYLOAD {
+            reply.bulk(&put.payload);
+        } else {
+            out.extend_from_slice(format!("${}\r\n", put.payload.len()).as_bytes());
+            parts.extend([std::mem::replace(out, b"\r\n".to_vec()).into(), (&put.payload).into()]);
+        }
+        if put.replace {
+            Reply::new(out, Protocol::Resp2).bulk("REPLACE");
+        }
     }
 }
 
@@ -205,13 +223,14 @@ impl Round {
         (out, count)
     }
 
-    /// Encodes the commands that transfer this round's keys.
-    pub fn commands(&self) -> Vec<u8> {
-        let bytes = self.items.iter().filter_map(|item| item.put.as_ref());
-        let mut out = Vec::with_capacity(bytes.map(|put| put.payload.len() + 128).sum());
+    /// Encodes the commands that transfer this round's keys, in parts.
+    pub fn commands(&self) -> Vec<Cow<'_, [u8]>> {
+        let mut parts = Vec::new();
+        let mut out = Vec::new();
         for item in &self.items {
-            item.write(&mut out);
+            item.write(&mut out, &mut parts);
         }
-        out
+        parts.push(out.into());
+        parts
     }
 }

@@ -128,7 +128,20 @@ pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     payload_with_capacity(stored, env, form, 0)
 }
 
-fn payload_with_capacity(
+/// The bytes that making a payload needs. Its buffer gets them at once, because one that grows needs three
+/// times as much.
+pub fn payload_capacity(stored: &Stored<'_>) -> usize {
+    let size = match stored {
+        Stored::Object(value) => value.original_bytes(),
+        // The string is decompressed first.
+        Stored::Compressed(value) => 2 * value.length(),
+        Stored::Inline(..) => 0,
+    };
+    size + size / 8
+}
+
+/// Like [`payload`], in a buffer of [`payload_capacity`].
+pub fn payload_with_capacity(
     stored: &Stored<'_>,
     env: &Env<'_>,
     form: Form,
@@ -215,14 +228,7 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
     let env = ctx.data.env;
     match ctx.data.stored(key) {
         Some(stored) => {
-            // The buffer gets its whole size at once, because one that grows needs three times as much.
-            let size = match stored {
-                Stored::Object(value) => value.original_bytes(),
-                // The string is decompressed first.
-                Stored::Compressed(value) => 2 * value.length(),
-                Stored::Inline(..) => 0,
-            };
-            let capacity = size + size / 8;
+            let capacity = payload_capacity(&stored);
             token::reserve(capacity)?;
             ctx.reply.owned_bulk(payload_with_capacity(&stored, env, Form::Own, capacity));
         }

@@ -210,7 +210,7 @@ pub(crate) struct Edits<'a> {
     edits: Vec<Edit<'a>>,
     /// Bytes by which the document may still grow.
     room: usize,
-    /// The bytes that the edits add.
+    /// The bytes that applying the edits allocates.
     growth: usize,
 }
 
@@ -219,7 +219,8 @@ impl<'a> Edits<'a> {
     pub(crate) fn new(document: &Json, max: usize) -> Self {
         Self {
             edits: Vec::new(),
-            growth: 0,
+            // A document that a snapshot shares is copied first.
+            growth: if Arc::strong_count(&document.bytes) > 1 { document.bytes.len() } else { 0 },
             room: max.min(BYTES_MAX).saturating_sub(document.root().document_len()),
         }
     }
@@ -318,6 +319,11 @@ impl ModuleValue for Json {
 
     fn save(&self, put: &mut dyn FnMut(Part<'_>)) {
         put(Part::String(print::text(self.root()).into()));
+    }
+
+    fn save_in_pieces(&self, put: &mut dyn FnMut(&[u8])) -> bool {
+        print::in_pieces(self.root(), put);
+        true
     }
 
     fn defrag(&mut self, _: &mut Cursor, step: &mut Defrag<'_>) -> Progress {

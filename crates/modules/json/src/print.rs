@@ -5,11 +5,21 @@ use ochre_base::token;
 
 use crate::node::{Kind, Node, Number};
 
+const PIECE_BYTES: usize = 64 << 10;
+
 /// The text of a value, without white space.
 pub fn text(node: Node<'_>) -> Vec<u8> {
     let mut printer = Printer::new(Style::default());
     printer.value(node);
     printer.out
+}
+
+/// Passes [`text`] to `put` in pieces, each of which ends after an element.
+pub(crate) fn in_pieces(node: Node<'_>, mut put: &mut dyn FnMut(&[u8])) {
+    let mut printer = Printer { put: Some(&mut put), ..Printer::new(Style::default()) };
+    printer.value(node);
+    let rest = printer.out;
+    put(&rest);
 }
 
 /// The text of an array of these values, without white space.
@@ -35,11 +45,15 @@ pub(crate) struct Printer<'a> {
     out: Vec<u8>,
     style: Style<'a>,
     level: usize,
+    /// Takes the text whenever it has [`PIECE_BYTES`].
+    put: Option<Put<'a>>,
 }
+
+type Put<'a> = &'a mut dyn FnMut(&[u8]);
 
 impl<'a> Printer<'a> {
     pub(crate) fn new(style: Style<'a>) -> Self {
-        Self { out: Vec::with_capacity(128), style, level: 0 }
+        Self { out: Vec::with_capacity(128), style, level: 0, put: None }
     }
 
     pub(crate) fn finish(self) -> Vec<u8> {
@@ -95,6 +109,10 @@ impl<'a> Printer<'a> {
             is_empty = false;
             self.line();
             print(self, item);
+            if let Some(put) = self.put.as_mut().filter(|_| self.out.len() >= PIECE_BYTES) {
+                put(&self.out);
+                self.out.clear();
+            }
         }
 
         self.level -= 1;

@@ -15,6 +15,23 @@ fn holders<'a>(evidence: &Evidence<'a>) -> impl Iterator<Item = (&'a str, f64)> 
     rows.map(|(name, row)| (name, row.part(Part::BYTES).and_then(Value::number).unwrap_or(0.0)))
 }
 
+/// The holder other than the data that has the most memory.
+fn largest_other<'a>(evidence: &Evidence<'a>) -> (&'a str, f64) {
+    let others = holders(evidence).filter(|(name, _)| *name != holder::Data::ROW.name);
+    others.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default()
+}
+
+/// What fills the container or the machine. The data is nearly always the largest holder, but seldom the cause.
+pub(super) fn full_container(evidence: &Evidence<'_>) -> Phrase {
+    let (name, bytes) = largest_other(evidence);
+    if bytes >= evidence.report.number(Field::PROCESS_MEMORY_MAX) / 32.0 {
+        return largest_holder(name, bytes);
+    }
+    phrase!(
+        "The data and other processes fill the container or the machine. Give it more memory, delete keys, or evict them at a lower maxmemory."
+    )
+}
+
 /// What to do about the holder that has the most memory.
 fn largest_holder(name: &str, bytes: f64) -> Phrase {
     if name == holder::Output::ROW.name {
@@ -44,12 +61,10 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
         );
         return Some(Advice::new(Action, title, detail, "overview".into()));
     }
-    if matches!(report.text(Field::MEM_PRESSURE), "critical" | "exhausted")
-        && let Some((name, bytes)) = holders(evidence).max_by(|a, b| a.1.total_cmp(&b.1))
-    {
+    if matches!(report.text(Field::MEM_PRESSURE), "critical" | "exhausted") {
         let title =
             phrase!("The server has reached its limit of {0}, and holds writes back", limit);
-        return Some(Advice::new(Action, title, largest_holder(name, bytes), "overview".into()));
+        return Some(Advice::new(Action, title, full_container(evidence), "overview".into()));
     }
 
     let used = evidence.report.number(Field::USED_MEMORY);
@@ -112,8 +127,7 @@ pub(super) fn overhead(evidence: &Evidence<'_>) -> Option<Advice> {
         return None;
     }
 
-    let others = holders(evidence).filter(|(name, _)| *name != holder::Data::ROW.name);
-    let (name, most) = others.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default();
+    let (name, most) = largest_other(evidence);
     let detail = largest_holder(name, most);
 
     let title = phrase!("{0} are in use that eviction cannot free", size(bytes));

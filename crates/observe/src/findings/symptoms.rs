@@ -15,17 +15,18 @@ pub(super) fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
     }
 
     let code = report.text(Field::LAST_REFUSAL_CODE);
+    let policy = report.text(Field::MAXMEMORY_POLICY);
     let (detail, link) = match code {
-        "OOM" => {
-            let policy = report.text(Field::MAXMEMORY_POLICY);
-            (
-                phrase!(
-                    "Memory is at maxmemory, and the policy {0} finds nothing to evict. Raise maxmemory or delete keys. If any key may be lost, set the policy allkeys-lru.",
-                    policy
-                ),
-                "keys",
-            )
+        "OOM" if report.number(Field::MAXMEMORY) == 0.0 || policy.starts_with("allkeys") => {
+            (super::memory::full_container(evidence), "overview")
         }
+        "OOM" => (
+            phrase!(
+                "Memory is at maxmemory, and the policy {0} finds nothing to evict. Raise maxmemory or delete keys. If any key may be lost, set the policy allkeys-lru.",
+                policy
+            ),
+            "keys",
+        ),
         "NOREPLICAS" => {
             (phrase!("Fewer replicas answer than min-replicas-to-write requires."), "nodes")
         }

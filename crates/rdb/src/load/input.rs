@@ -2,15 +2,16 @@
 //!
 //! Skipped bytes can be recorded verbatim ([`Input::keep`]), for another thread to decode.
 //!
-//! Nothing is allocated for more than [`STEP_BYTES`] beyond what has been read. If the input size
-//! is known, a length that exceeds it is refused before anything is read.
+//! Nothing is allocated for more than [`STEP_BYTES`] beyond what has been read, unless the ledger has granted
+//! it. If the input size is known, a length that exceeds it is refused before anything is read.
 
 use std::io::{ErrorKind, Read};
 
 use ochre_base::buffer::resize_zeroed;
-use ochre_base::lzf;
+use ochre_base::ledger::{self, Room};
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
+use ochre_base::{lzf, memory};
 
 use super::source::{ENVELOPE_BYTES, Source};
 use crate::checksum::Crc64;
@@ -41,7 +42,7 @@ pub(crate) enum Text {
 pub(crate) struct Input<R: Read> {
     read: Source<R>,
     buf: Vec<u8>,
-    /// Read position in `buf`. Bytes before `summed` are checksummed; `summed <= at <= buf.len()`.
+    /// Read position in `buf`. Bytes before `summed` are checksummed; both are at most `buf.len()`.
     at: usize,
     summed: usize,
     crc: Option<Crc64>,
@@ -51,6 +52,18 @@ pub(crate) struct Input<R: Read> {
     total: Option<u64>,
     /// The recording of consumed bytes, if active.
     kept: Option<Kept>,
+    /// Each read first asks the ledger, because the value that is being decoded may fill the memory.
+    pub(crate) asks: bool,
+}
+
+/// Takes the room for `bytes` more of a value. RESTORE has a budget, and a file has the memory that is left.
+pub(crate) fn reserve(bytes: usize) -> Result<Option<Room>> {
+    let room = if token::is_stoppable() {
+        token::reserve(bytes).ok().map(|()| None)
+    } else {
+        ledger::take_for_load(bytes).ok().map(Some)
+    };
+    room.ok_or_else(|| LoadError::NoRoom(memory::counted() + bytes))
 }
 
 /// A recording of skipped bytes: see [`Input::keep`].
@@ -59,6 +72,8 @@ struct Kept {
     bytes: Vec<u8>,
     /// Start of the consumed buffer bytes not yet copied to `bytes`; `from <= at`.
     from: usize,
+    /// The length beyond which the next read fails: see [`Input::limit_kept`].
+    most: usize,
 }
 
 impl<'a> Input<&'a [u8]> {
@@ -76,7 +91,17 @@ impl<R: Read> Input<R> {
 
     fn over(read: Source<R>, total: Option<u64>, checksum: bool) -> Self {
         let crc = checksum.then(Crc64::default);
-        Self { read, buf: Vec::new(), at: 0, summed: 0, crc, before: 0, total, kept: None }
+        Self {
+            read,
+            buf: Vec::new(),
+            at: 0,
+            summed: 0,
+            crc,
+            before: 0,
+            total,
+            kept: None,
+            asks: false,
+        }
     }
 
     /// Continues with the file that is compressed behind `envelope`. Offsets then count its bytes.
@@ -116,17 +141,32 @@ impl<R: Read> Input<R> {
 
     /// Adds newly consumed bytes to the checksum.
     fn note(&mut self) {
-        debug_assert!(self.summed <= self.at && self.at <= self.buf.len());
-        if let Some(crc) = &mut self.crc {
+        if let Some(crc) = self.crc.as_mut().filter(|_| self.summed < self.at) {
             crc.add(&self.buf[self.summed..self.at]);
         }
-        self.summed = self.at;
+        self.summed = self.summed.max(self.at);
     }
 
     /// Starts appending skipped bytes to `bytes`, until [`Input::kept`]. Skip strings meanwhile
     /// instead of reading them, so that long ones pass through the buffer.
     pub(crate) fn keep(&mut self, bytes: Vec<u8>) {
-        self.kept = Some(Kept { bytes, from: self.at });
+        self.kept = Some(Kept { bytes, from: self.at, most: usize::MAX });
+    }
+
+    /// Lets a read fail once the recording has more than `most` bytes. [`Input::unread`] undoes that failure.
+    pub(crate) fn limit_kept(&mut self, most: usize) {
+        if let Some(kept) = &mut self.kept {
+            kept.most = most;
+        }
+    }
+
+    /// Puts back the last consumed bytes, after [`Input::limit_kept`] has ended a read.
+    pub(crate) fn unread(&mut self, bytes: Vec<u8>) {
+        debug_assert!(self.at == self.buf.len() && self.summed == self.at);
+        self.before = self.offset() - bytes.len() as u64;
+        self.at = 0;
+        self.summed = bytes.len();
+        self.buf = bytes;
     }
 
     /// Stops recording and returns the buffer passed to [`Input::keep`].
@@ -157,6 +197,12 @@ impl<R: Read> Input<R> {
     fn refill(&mut self) -> Result<()> {
         self.note();
         self.note_kept();
+        if self.kept.as_ref().is_some_and(|kept| kept.bytes.len() > kept.most) {
+            return Err(LoadError::LongRecord);
+        }
+        if self.asks {
+            reserve(BUFFER_BYTES)?;
+        }
         self.before += self.at as u64;
         self.at = 0;
         self.summed = 0;
@@ -218,7 +264,9 @@ impl<R: Read> Input<R> {
         }
         // `STRING_MAX` fits in 32 bits, so the cast is lossless.
         let mut left = len as usize;
-        out.reserve_exact(left.min(STEP_BYTES));
+        let _room = if self.asks && left >= BUFFER_BYTES { reserve(left)? } else { None };
+        // A buffer that doubled would need its old bytes twice.
+        out.reserve_exact(if self.asks { left } else { left.min(STEP_BYTES) });
         while left > 0 {
             if self.at == self.buf.len() && left >= BUFFER_BYTES && self.kept.is_none() {
                 left -= self.take_directly(left.min(STEP_BYTES), out)?;
@@ -326,10 +374,10 @@ impl<R: Read> Input<R> {
         }
         let mut data = Vec::new();
         self.take_into(size, &mut data)?;
-        // RESTORE has a budget, and a file has none. A length that the data cannot give is corrupt.
-        if token::is_stoppable() && len <= size * LZF_RATIO_MAX {
-            token::reserve(len as usize).map_err(|_| LoadError::TooLong(len))?;
-        }
+        // A length that the data cannot give is corrupt.
+        let is_large = token::is_stoppable() || len > STEP_BYTES as u64;
+        let _room =
+            if is_large && len <= size * LZF_RATIO_MAX { reserve(len as usize)? } else { None };
         lzf::expand(&data, len as usize).ok_or(LoadError::Corrupt("compressed string"))
     }
 

@@ -27,7 +27,7 @@ use ochre_types::limits::Limits;
 use ochre_types::packed::Entry;
 use ochre_types::value::Value;
 
-pub(crate) use self::input::{Input, Text};
+pub(crate) use self::input::{Input, Text, reserve};
 pub(crate) use self::source::ENVELOPE_BYTES;
 pub(crate) use self::template::Templates;
 #[cfg(test)]

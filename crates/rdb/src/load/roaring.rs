@@ -18,10 +18,7 @@
 use std::io::Read;
 use std::ops::RangeInclusive;
 
-use ochre_base::ledger::{self, holder};
-use ochre_base::token;
-
-use super::Input;
+use super::input::{Input, reserve};
 use crate::error::{LoadError, Result};
 use crate::limits::STRING_MAX;
 
@@ -59,13 +56,8 @@ pub(super) fn load<R: Read>(input: &mut Input<R>) -> Result<Vec<u8>> {
 fn allocate(len: u64) -> Result<Vec<u8>> {
     let bytes =
         usize::try_from(len).ok().filter(|_| len <= STRING_MAX).ok_or(LoadError::TooLong(len))?;
-    // RESTORE has a budget. A file has only the memory that is left.
-    let room = if token::is_stoppable() {
-        token::reserve(bytes).ok().map(|()| None)
-    } else {
-        ledger::take::<holder::Stream>(bytes).ok().map(Some)
-    };
-    room.map(|_room| vec![0; bytes]).ok_or(LoadError::BitmapTooLarge(len))
+    let _room = reserve(bytes)?;
+    Ok(vec![0; bytes])
 }
 
 /// The entry of one container in the header of a bitmap.

@@ -11,7 +11,7 @@ use super::files::file;
 use super::old::old_payloads;
 use super::{DIALECTS, facts, loaded};
 use crate::reader::key_of;
-use crate::{Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
+use crate::{Item, LoadError, Loaded, LongRecords, Piece, RdbReader, ReadOptions, Records};
 
 /// Decodes a file's keys from raw records in batches of `batch`. Also returns the number of non-key
 /// items.
@@ -78,6 +78,82 @@ fn raw_records_decode_to_the_keys_of_the_file() {
                 assert_eq!(facts(loaded(&found.value)), facts(loaded(&expected.value)));
             }
         }
+    }
+}
+
+/// Returns at most seven bytes at a time, so that the reader looks at the length of a record often.
+struct Trickle<'a>(&'a [u8]);
+
+impl Read for Trickle<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> std::io::Result<usize> {
+        self.0.by_ref().take(7).read(buf)
+    }
+}
+
+/// The keys of a file, and the number of those that came decoded.
+fn with_long_records(
+    bytes: &[u8],
+    long_records: LongRecords,
+) -> Result<(Vec<Loaded>, usize), LoadError> {
+    let options = ReadOptions { long_records, ..ReadOptions::default() };
+    let mut reader = RdbReader::new(Trickle(bytes), options)?;
+    let mut keys = Vec::new();
+    let mut decoded = 0;
+    loop {
+        let mut record = b"earlier".to_vec();
+        match reader.next_piece(&mut record)? {
+            Piece::Record => keys.extend(
+                Records::new(&record[7..], reader.family(), &Limits::default()).next_key()?,
+            ),
+            Piece::Item(Item::Key(key)) => {
+                assert_eq!(record, b"earlier");
+                keys.push(key);
+                decoded += 1;
+            }
+            Piece::Item(Item::End) => {
+                assert_eq!(reader.offset(), bytes.len() as u64);
+                return Ok((keys, decoded));
+            }
+            Piece::Foreign(_) | Piece::Item(_) => {}
+        }
+    }
+}
+
+#[test]
+fn long_records_are_decoded_or_skipped_in_place_and_count_for_the_checksum() {
+    for dialect in DIALECTS {
+        let mut bytes = file(dialect, true, "");
+        let (expected, _) = at_once(&bytes).unwrap();
+
+        let (found, decoded) = with_long_records(&bytes, LongRecords::Decoded(40)).unwrap();
+        assert!((1..expected.len()).contains(&decoded));
+        assert_eq!(found.len(), expected.len());
+        for (found, expected) in found.iter().zip(&expected) {
+            assert_eq!((&found.key, found.meta), (&expected.key, expected.meta));
+            assert_eq!(facts(loaded(&found.value)), facts(loaded(&expected.value)));
+        }
+        let (short, _) = with_long_records(&bytes, LongRecords::Skipped(40)).unwrap();
+        assert_eq!(short.len(), expected.len() - decoded);
+
+        *bytes.last_mut().unwrap() ^= 1;
+        for long in [LongRecords::Decoded(40), LongRecords::Skipped(40)] {
+            assert!(matches!(with_long_records(&bytes, long), Err(LoadError::Checksum { .. })));
+        }
+    }
+}
+
+#[test]
+fn a_long_record_of_an_unknown_module_is_foreign() {
+    let mut bytes = b"REDIS0009\x07\x01k\x81\x01\x02\x03\x04\x05\x06\x07\x08\x05\x3f".to_vec();
+    bytes.extend([b'x'; 63]);
+    bytes.extend(b"\0\xff\0\0\0\0\0\0\0\0");
+
+    for long_records in [LongRecords::Decoded(20), LongRecords::Skipped(20)] {
+        let options = ReadOptions { long_records, ..ReadOptions::default() };
+        let mut reader = RdbReader::new(Trickle(&bytes), options).unwrap();
+        let mut next = || reader.next_piece(&mut Vec::new()).unwrap();
+        assert!(matches!(next(), Piece::Foreign(foreign) if foreign.key == b"k"));
+        assert!(matches!(next(), Piece::Item(Item::End)));
     }
 }
 

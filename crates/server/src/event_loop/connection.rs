@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::clock::{SteadySecond, SteadyTime, Ticks};
+use ochre_base::ledger::holder::Priority;
 use ochre_base::ledger::{self, Claim, Held, Response, Room, holder};
 use ochre_base::memory::occupied;
 use ochre_engine::engine::Engine;
@@ -42,6 +43,8 @@ use crate::persist::aof::FlushAttempted;
 const PARTS: usize = 16;
 /// Maximum reads per connection and iteration, so that a fast sender does not starve the others.
 const READS_MAX: usize = 4;
+/// The most bytes that a turn reads from a blocked client. No socket holds more.
+const BLOCKED_READ: usize = 16 << 20;
 /// Request bytes to run between output checks: about a hundred small commands.
 const WINDOW: usize = 4 * 1024;
 /// Largest read that is assumed to hold one small command.
@@ -165,6 +168,13 @@ pub(crate) struct Traffic {
 #[inline]
 fn is_tight() -> bool {
     ledger::calls_for(Response::StopReading)
+}
+
+/// The bytes of new output at which a pipeline is interrupted. A reply that must wait for the group cannot be
+/// sent then, so hundreds of connections may each hold that much.
+#[inline]
+fn write_at() -> usize {
+    if is_tight() { SHORT_READ } else { WRITE_AT }
 }
 
 impl Connection {
@@ -302,8 +312,10 @@ impl Connection {
 
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
-            // The bytes stay in the socket, so that a blocked client's query buffer does not grow.
             if self.session.is_waiting() || self.session.close_after_reply {
+                if ahead.is_none() && self.session.blocked().is_some_and(|it| !it.is_running) {
+                    self.read_while_blocked(resources, scratch);
+                }
                 return self.end_turn(Reading::Unread);
             }
             let room = if ahead.is_none() { self.reserve_input(resources) } else { None };
@@ -378,6 +390,28 @@ impl Connection {
         self.end_turn(Reading::Unread)
     }
 
+    /// Moves the input of a blocked client into its buffer, while that has room. A close arrives only behind the
+    /// last byte, and a client that has gone must not take an element.
+    #[cold]
+    fn read_while_blocked(&mut self, resources: &mut ThreadResources<'_>, scratch: &mut [u8]) {
+        let limit = resources.worker.runtime.settings.query_buffer_limit;
+        let most = (self.input.len() + BLOCKED_READ).min(limit as usize / 2);
+        while self.input.len() < most && !self.hung_up {
+            let bytes = self.input.growth() + SCRATCH;
+            let Ok(_room) = ledger::take_with(Priority::Low, bytes) else { break };
+            match self.input.read(&mut self.socket, scratch) {
+                Ok(Got::Bytes { read, in_scratch, .. }) => {
+                    self.input.keep_slice(&scratch[..in_scratch], 0);
+                    resources.traffic.net_in += read as u64;
+                    ClientInfo::add(&self.session.info.net_in, read as u64);
+                }
+                Ok(Got::Nothing) => break,
+                Ok(Got::Closed) | Err(_) => self.hung_up = true,
+            }
+        }
+        self.publish_sizes();
+    }
+
     /// Whether the backlog must wait until the client has read its replies.
     fn must_wait_for_reader(&self) -> bool {
         !self.output.is_empty() && is_tight()
@@ -422,7 +456,7 @@ impl Connection {
     fn refuse_input(&mut self, bytes: usize, resources: &mut ThreadResources<'_>) {
         resources.engine.stats(resources.worker.index).query_limit_disconnections += 1;
         crate::process::log::warning(&format!(
-            "Closing client {}: its command needs {bytes} bytes more than the server has left.",
+            "Closing client {}: its command needs {bytes} bytes, which the server does not have left.",
             crate::event_loop::shown(&self.session.info)
         ));
         self.input = Input::default();
@@ -504,7 +538,7 @@ impl Connection {
         self.session.output_mark = match (is_link, must_stop_early) {
             (true, _) => usize::MAX,
             (false, true) => 0,
-            (false, false) => self.output.pending() + WRITE_AT,
+            (false, false) => self.output.pending() + write_at(),
         };
         if self.has_backlog() || self.reading == Reading::Starved {
             self.reading = Reading::Unread;
@@ -552,7 +586,7 @@ impl Connection {
                     self.reading = Reading::Backlog;
                     return (at, 0);
                 }
-                self.session.output_mark = WRITE_AT;
+                self.session.output_mark = write_at();
             }
 
             // A command longer than the window needs a larger one.

@@ -339,8 +339,5 @@ fn trim_tracking(step: &mut Step<'_>) {
     /// Tracked keys that one step evicts when the tracking tables are full.
     const KEYS_PER_STEP: usize = 10_000;
 
-    let max = step.worker.runtime.settings.tracking_table_max_keys;
-    if max > 0 {
-        tracking::trim(step.engine, step.worker, max, KEYS_PER_STEP);
-    }
+    tracking::trim(step.engine, step.worker, KEYS_PER_STEP);
 }

@@ -169,9 +169,11 @@ impl<'w> PrimaryConnection<'w> {
     /// Synchronizes the data, and applies the stream until the link fails.
     pub(super) fn run(mut self, data: OwnData<'_>) -> Result<Infallible, LinkError> {
         // The connection is listed as a client while it follows, and must leave the list on any error.
-        let ended = self.synchronize(data).and_then(|()| self.follow());
+        let ended = self.synchronize(data).and_then(|()| {
+            self.context.engine.primary_link.show(self.version, |view| view.lacks_memory = false);
+            self.follow()
+        });
         self.context.engine.clients.remove(self.info.id);
-        self.context.engine.primary_link.show(self.version, |view| view.lacks_memory = false);
         ended
     }
 

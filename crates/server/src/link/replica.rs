@@ -31,7 +31,7 @@ use ochre_os::net::Socket;
 use ochre_replication::follower::{Disconnect, EAGER_RETRY, Follower, RETRY};
 use ochre_replication::group::{Address, Machine};
 use ochre_replication::interleave::Offer;
-use ochre_replication::lineage::Lineage;
+use ochre_replication::lineage::{Lineage, Point};
 use ochre_replication::link::{Failure, ReplicaHandshake};
 
 use super::Services;
@@ -41,6 +41,7 @@ use super::connection::{
 use super::error::LinkError;
 use super::node::{NodeClient, NodeError};
 use super::safety_copy::SafetyCopy;
+use crate::persist::load::RdbError;
 use crate::process::log;
 
 /// Connect timeout.
@@ -211,6 +212,11 @@ impl LinkThread {
         engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connect;
             view.incoming = None;
+            view.lacks_memory = matches!(
+                error,
+                LinkError::NoSnapshot(RdbError::TooLarge(_))
+                    | LinkError::Unreadable(RdbError::TooLarge(_))
+            );
             view.down_since_ms = self.down_since_ms;
             view.keeps_data = keeps_data;
             if keeps_data {
@@ -301,7 +307,11 @@ impl LinkThread {
         configure_socket(&tcp, settings)?;
         let stream = self.wrap_in_tls(host, tcp, settings)?;
 
-        let lineage = history::lineage(engine);
+        let mut lineage = history::lineage(engine);
+        if engine.loading.is_incomplete() {
+            // A failed load has left no data. The primary must not take that for writes that it lacks.
+            lineage.last_write = Point::EMPTY;
+        }
         let handshake = self.prepare_handshake(settings, &lineage)?;
         log::notice("MASTER <-> REPLICA sync started");
         engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
@@ -404,12 +414,15 @@ impl LinkThread {
 /// The memory that this replica has for the stream during a full synchronization.
 fn stream_offer(settings: &Settings) -> Offer {
     // The old data stays during the transfer. With `swapdb` it also stays during the load.
-    // The offer only plans the transfer. The buffer takes its memory as the stream arrives.
+    // A frame cannot be refused later. So half is left for the safety copy, the trial and the file's pages.
     ledger::measure();
     let available = ledger::available::<holder::Stream>() as u64;
     let is_dropped = settings.replica.diskless_load != DisklessLoad::Swap;
     let old_data = if is_dropped { memory::counted() as u64 } else { 0 };
-    Offer { limit: buffer_limit(settings).min(available), room: available.saturating_add(old_data) }
+    Offer {
+        limit: buffer_limit(settings).min(available / 2),
+        room: available.saturating_add(old_data),
+    }
 }
 
 fn connect(

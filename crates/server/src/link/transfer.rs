@@ -46,7 +46,7 @@ use super::error::LinkError;
 use super::safety_copy::SafetyCopy;
 use crate::persist::aof::directory;
 use crate::persist::load::{
-    self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, TempKeyspace, load_functions,
+    self, Counts, LoadOptions, MEMBERSHIP_FIELD, Origin, RdbError, TempKeyspace, load_functions,
 };
 use crate::persist::modes;
 use crate::persist::received::Received;
@@ -237,18 +237,29 @@ fn to_file(sync: &mut FullSync<'_, '_, '_>, mut file: Received) -> Result<Replac
     let file = file.finish()?;
     let engine = sync.context.engine;
     if !is_empty(engine) || !engine.scripts.sources().is_empty() {
-        check_file(sync, File::open(file.path())?)?;
+        match check_file(sync, File::open(file.path())?, false) {
+            // A large value may fit only once the old data has gone.
+            Err(LinkError::NoSnapshot(RdbError::TooLarge(_))) => {
+                check_file(sync, File::open(file.path())?, true)?;
+            }
+            checked => checked?,
+        }
     }
     Ok(file)
 }
 
 /// Finds out whether a file would load, while the old data is still served.
-fn check_file(sync: &mut FullSync<'_, '_, '_>, file: File) -> Result<(), LinkError> {
+fn check_file(
+    sync: &mut FullSync<'_, '_, '_>,
+    file: File,
+    skips_long: bool,
+) -> Result<(), LinkError> {
     let context = sync.context;
     let bytes = file.metadata()?.bytes;
     let mut source = Source { sync, from: Payload::File(file), failure: None };
 
-    let tried = load::trial(context.engine, &mut source, context.services.clock.now(), bytes);
+    let tried =
+        load::trial(context.engine, &mut source, context.services.clock.now(), bytes, skips_long);
     tried.map_err(|why| source.failure.take().unwrap_or(LinkError::NoSnapshot(why)))
 }
 

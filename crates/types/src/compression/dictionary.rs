@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use ochre_base::ledger::{self, Held, holder};
+use ochre_base::ledger::{Held, holder};
 use ochre_base::memory;
 use ochre_base::padded::CachePadded;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
@@ -45,11 +45,9 @@ impl std::fmt::Debug for Dictionary {
 
 /// Fills `content` by zstd's trainer. Returns false if that has no room, or finds too little.
 fn run_trainer(content: &mut Vec<u8>, bytes: &[u8], lengths: &[usize]) -> bool {
-    let Ok(room) = ledger::take::<holder::Server>(TRAINER_BYTES) else { return false };
     // The trainer allocates from the C library, which nothing counts.
-    memory::add(TRAINER_BYTES);
-    let held = Held::<holder::Server>::new(TRAINER_BYTES);
-    drop(room);
+    let taken = Held::<holder::Server>::take(TRAINER_BYTES, || memory::add(TRAINER_BYTES));
+    let Ok(((), held)) = taken else { return false };
 
     let is_trained = zstd_safe::train_from_buffer(content, bytes, lengths).is_ok_and(|len| len > 8);
     memory::sub(TRAINER_BYTES);

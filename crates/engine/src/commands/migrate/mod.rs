@@ -216,7 +216,11 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> HandlerResult {
 
     let items = round::gather(engine, cx.worker, &mut migration);
     if items.is_empty() {
+        let error = migration.error.take();
         migration.end(engine);
+        if let Some(error) = error {
+            return Err(ReplyError::new(error).into());
+        }
         cx.reply().status("NOKEY");
         return Ok(());
     }

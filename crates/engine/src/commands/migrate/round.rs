@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ochre_base::ledger::{Held, Lack};
 use ochre_command::Key;
 use ochre_command::data::Env;
 use ochre_command::data::{Class, Data};
-use ochre_families::dump::{Form, payload};
+use ochre_families::dump::{Form, payload, payload_capacity, payload_with_capacity};
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -38,6 +39,7 @@ const CHANGED: &str = "ERR a key changed while it was sent, time and again: it i
 const FOLLOWS: &str = "READONLY this server has become a replica while keys were sent: they are still \
                        here, and copies of them are at the target instance";
 
+const NO_MEMORY: &str = "ERR not enough memory to send a key: it is still here";
 const STOPS: &str = "ERR the server is shutting down";
 
 /// Polling interval, in seconds, while a write pause delays the deletion of migrated keys.
@@ -73,9 +75,13 @@ pub(super) fn gather(
                 let Some(pending) = migration.left.pop_front_if(|_| bytes < ROUND_BYTES) else {
                     break;
                 };
-                if let Some(item) = take(engine, data, migration, pending) {
-                    bytes += item.put.as_ref().map_or(0, |put| put.payload.len());
-                    items.push(item);
+                match take(engine, data, migration, pending) {
+                    Ok(Some(item)) => {
+                        bytes += item.put.as_ref().map_or(0, |put| put.payload.len());
+                        items.push(item);
+                    }
+                    Ok(None) => {}
+                    Err(_) => note_error(migration, Some(NO_MEMORY.to_owned())),
                 }
             }
         });
@@ -90,7 +96,7 @@ fn take(
     data: &mut Data<'_>,
     migration: &Migration,
     pending: Pending,
-) -> Option<Item> {
+) -> Result<Option<Item>, Lack> {
     let Pending { name, again } = pending;
     let key = Key::new(&name);
     let now_ms = data.env.now.unix_ms;
@@ -99,23 +105,30 @@ fn take(
     let put = data.find(key).map(|slot| {
         let expiry = data.expiry_at(key, slot);
         let db = data.db_of(key);
-        Put {
-            ttl_ms: expiry.map_or(0, |at| (at - now_ms).max(1)),
-            payload: payload(&db.stored(&db.entry(slot)), data.env, migration.form),
-            replace: migration.replace || again,
-            asks,
-        }
+        let stored = db.stored(&db.entry(slot));
+        let capacity = payload_capacity(&stored);
+        let make = || payload_with_capacity(&stored, data.env, migration.form, capacity);
+        let (payload, _size) = Held::take(capacity, make)?;
+        let ttl_ms = expiry.map_or(0, |at| (at - now_ms).max(1));
+        Ok(Put { ttl_ms, payload, replace: migration.replace || again, asks, _size })
     });
+    let put = put.transpose()?;
 
     // The target would redirect a plain DEL back to this node. A value that expires at once has the
     // same effect.
     let put = put.or_else(|| {
         let nothing = Stored::Inline(Kind::Bytes, b"");
         let payload = payload(&nothing, data.env, migration.form);
-        (asks && again).then_some(Put { ttl_ms: 1, payload, replace: true, asks })
+        (asks && again).then_some(Put {
+            ttl_ms: 1,
+            payload,
+            replace: true,
+            asks,
+            _size: Held::default(),
+        })
     });
     if put.is_none() && !again {
-        return None;
+        return Ok(None);
     }
 
     let watch = (!migration.copy).then(|| {
@@ -123,7 +136,7 @@ fn take(
         data.locked.shard_mut(key.hash).watch(migration.db, &name, &flag);
         flag
     });
-    Some(Item { name, put, watch })
+    Ok(Some(Item { name, put, watch }))
 }
 
 /// Handles a finished round: deletes the migrated keys, then starts the next round or sends the

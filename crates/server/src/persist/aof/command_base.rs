@@ -68,7 +68,7 @@ pub(crate) fn translate(
     // None of this memory is data.
     let _working = Working::begin();
     let options =
-        ReadOptions { limits: engine.runtime().limits, checksum: true, relaxed: false, size: None };
+        ReadOptions { limits: engine.runtime().limits, relaxed: false, ..ReadOptions::default() };
     let source = BufReader::new(File::open(snapshot.path())?);
     let mut reader = RdbReader::new(source, options).map_err(io::Error::other)?;
 

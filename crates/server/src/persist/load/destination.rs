@@ -1,6 +1,6 @@
 //! The shards that a load fills, and the memory that it may take for them.
 
-use ochre_base::ledger::{self, Response};
+use ochre_base::ledger::{self, Room};
 use ochre_base::memory;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::compression::Window;
@@ -8,7 +8,6 @@ use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
-use ochre_os::platform;
 
 use super::TempKeyspace;
 use crate::process::container;
@@ -21,13 +20,26 @@ const GAIN_MIN: f64 = 0.03;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "does not fit into memory: the server needs about {} MB for this data, but may use only {} MB. No file \
-     was changed. Give it more memory, and start it again",
+     was changed. Give it more memory",
     .needed >> 20,
     .limit >> 20
 )]
 pub(crate) struct TooLarge {
     needed: usize,
     limit: usize,
+}
+
+impl TooLarge {
+    /// Estimates the size of all data, from the bytes that its first part needs.
+    pub(crate) fn at(engine: &Engine, loaded: usize) -> Self {
+        let data = engine.loading.progress().map_or(0, |it| match it.used_memory as usize {
+            stated if stated > loaded => stated,
+            _ => (loaded as f64 * it.total_bytes as f64 / it.loaded_bytes.max(1) as f64) as usize,
+        });
+        let needed = container::size_for(data.max(loaded) as u64) as usize;
+        let limit = ledger::size();
+        Self { needed: needed.max(limit + limit / 8), limit }
+    }
 }
 
 /// The live keyspace, or a temporary one.
@@ -49,24 +61,14 @@ impl Destination<'_> {
     /// `offset` is the position in the input.
     pub(crate) fn keep_limit(&self, offset: u64) -> Result<(), TooLarge> {
         self.compress(offset);
-        if !ledger::calls_for(Response::Close) {
-            return Ok(());
-        }
+        self.take(0).map(drop)
+    }
 
-        // With swap space the kernel may let the load go on, and an exit would be a guess.
-        ledger::measure();
-        if ledger::deficit() == 0 || platform::free_swap().is_some_and(|bytes| bytes > 0) {
-            return Ok(());
-        }
-
-        let (loaded, limit) = (memory::counted(), ledger::size());
-        let progress = self.engine.loading.progress();
-        let data = progress.map_or(0, |it| match it.used_memory as usize {
-            stated if stated > loaded => stated,
-            _ => (loaded as f64 * it.total_bytes as f64 / it.loaded_bytes.max(1) as f64) as usize,
-        });
-        let needed = container::size_for(data.max(loaded) as u64) as usize;
-        Err(TooLarge { needed: needed.max(limit + limit / 8), limit })
+    /// Takes the room for `bytes` more.
+    #[inline]
+    pub(crate) fn take(&self, bytes: usize) -> Result<Room, TooLarge> {
+        ledger::take_for_load(bytes)
+            .map_err(|_| TooLarge::at(self.engine, memory::counted() + bytes))
     }
 
     /// Compresses the keys that were stored raw, and trains a dictionary if that is due. The data may fit

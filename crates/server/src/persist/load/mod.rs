@@ -6,6 +6,8 @@
 //! shard once per batch. Order is irrelevant because keys are unique. If duplicates are allowed, a
 //! single worker runs, so that the last one wins.
 //!
+//! A long record is decoded by the calling thread as it arrives, so that no large value needs its memory twice.
+//!
 //! The reader need not be seekable. Bytes read past the RDB are returned.
 //!
 //! **Failure.** Corruption, an unknown version or a duplicate key fails the load, reporting the
@@ -29,6 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::clock::{Now, UnixTime, has_expired};
 use ochre_base::compat::Predecessor;
+use ochre_base::ledger;
 use ochre_command::module::AUX_PREFIX;
 use ochre_disk::{self as disk, File};
 use ochre_engine::actions::restart;
@@ -42,7 +45,9 @@ use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_os::thread;
-use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
+use ochre_rdb::{
+    Dialect, Family, Item, LoadError, Loaded, LongRecords, Piece, RdbReader, ReadOptions, Records,
+};
 use ochre_types::limits::Limits;
 use ochre_types::module::ModuleAux;
 use ochre_types::table::Lines;
@@ -104,6 +109,8 @@ pub(crate) struct LoadOptions<'a> {
     pub(crate) duplicates: Duplicates,
     /// Decode each value, and store none.
     pub(crate) is_trial: bool,
+    /// Check only the lengths and the checksum of long records.
+    pub(crate) skips_long: bool,
 }
 
 impl LoadOptions<'_> {
@@ -117,6 +124,7 @@ impl LoadOptions<'_> {
             expired: None,
             duplicates: Duplicates::Refused,
             is_trial: false,
+            skips_long: false,
         }
     }
 }
@@ -214,8 +222,10 @@ pub(crate) fn trial(
     read: impl Read,
     now: Now,
     size: u64,
+    skips_long: bool,
 ) -> Result<(), RdbError> {
-    let options = LoadOptions { is_trial: true, ..LoadOptions::standalone(now, Some(size)) };
+    let options =
+        LoadOptions { is_trial: true, skips_long, ..LoadOptions::standalone(now, Some(size)) };
     load_into(engine, read, &options, Some(&TempKeyspace::new(0))).map(drop)
 }
 
@@ -227,7 +237,9 @@ pub(crate) fn load_into<R: Read>(
     aside: Option<&TempKeyspace>,
 ) -> Result<(Counts, (Vec<u8>, R)), RdbError> {
     let runtime = engine.runtime();
+    let long = if options.skips_long { LongRecords::Skipped } else { LongRecords::Decoded };
     let read_options = ReadOptions {
+        long_records: long(ledger::step()),
         limits: runtime.limits,
         checksum: runtime.settings.rdb_checksum,
         relaxed: runtime.settings.rdb_relaxed,
@@ -300,22 +312,29 @@ where
 
     loop {
         let at = reader.offset();
-        let piece = reader.next_piece(&mut batch.bytes).map_err(|error| RdbError::Structure {
-            offset: reader.offset(),
-            stage: reader.stage().name(),
-            key: reader.failed_key().map(|(key, _)| log::key(key)),
-            error,
-        })?;
+        let piece = reader.next_piece(&mut batch.bytes);
         let end = reader.offset();
         engine.loading.reached(options.before + end);
+        let piece = piece.map_err(|error| match error {
+            LoadError::NoRoom(bytes) => TooLarge::at(engine, bytes).into(),
+            error => RdbError::Structure {
+                offset: end,
+                stage: reader.stage().name(),
+                key: reader.failed_key().map(|(key, _)| log::key(key)),
+                error,
+            },
+        })?;
 
         match piece {
-            Piece::Record => {
-                batch.note(at, end);
+            Piece::Record | Piece::Item(Item::Key(_)) => {
+                match piece {
+                    Piece::Item(Item::Key(loaded)) => batch.end_with(loaded, end),
+                    _ => batch.note(at, end),
+                }
                 if !options.is_trial {
                     pace.after_key()?;
                 }
-                if batch.keys >= BATCH_KEYS || batch.bytes.len() >= BATCH_BYTES {
+                if batch.is_full() {
                     let db = batch.db;
                     pace.poll(|| decoder.keys.load(Ordering::Relaxed))?;
                     feeder.give(std::mem::replace(&mut batch, Batch::new(db)))?;
@@ -419,19 +438,32 @@ struct Batch {
     keys: usize,
     /// Start of each contiguous run of records: index in `bytes` and file offset.
     runs: Vec<(usize, u64)>,
+    /// The last key, if its record was long and is decoded already.
+    long: Option<Loaded>,
     /// File offset of the last record's end.
     end: u64,
 }
 
 impl Load for Batch {
     fn bytes(&self) -> usize {
-        self.bytes.capacity()
+        self.bytes.capacity() + if self.long.is_some() { ledger::step() } else { 0 }
     }
 }
 
 impl Batch {
     fn new(db: DbIndex) -> Self {
-        Self { db, bytes: Vec::new(), keys: 0, runs: Vec::new(), end: 0 }
+        Self { db, bytes: Vec::new(), keys: 0, runs: Vec::new(), long: None, end: 0 }
+    }
+
+    fn is_full(&self) -> bool {
+        self.keys >= BATCH_KEYS || self.bytes.len() >= BATCH_BYTES || self.long.is_some()
+    }
+
+    /// Adds a decoded key, whose record ends at this file offset.
+    fn end_with(&mut self, loaded: Loaded, end: u64) {
+        self.long = Some(loaded);
+        self.keys += 1;
+        self.end = end;
     }
 
     /// Records the file range `at..end` of an appended record.
@@ -472,18 +504,24 @@ struct Ready {
 }
 
 impl Decoder<'_> {
-    fn take(&self, batch: Batch) -> Result<(), RdbError> {
+    fn take(&self, mut batch: Batch) -> Result<(), RdbError> {
         let mut ready = Vec::with_capacity(batch.keys);
+        let mut long = batch.long.take();
         let mut records = Records::new(&batch.bytes, self.family, &self.limits);
+        let mut next_key = || match records.next_key() {
+            Ok(loaded) => Ok(loaded.or_else(|| long.take())),
+            Err(LoadError::NoRoom(bytes)) => Err(TooLarge::at(self.engine, bytes).into()),
+            Err(error) => Err(locate(&batch, &records, error)),
+        };
         if self.options.is_trial {
-            while records.next_key().map_err(|error| locate(&batch, &records, error))?.is_some() {}
+            while next_key()?.is_some() {}
             return Ok(());
         }
 
         let mut expired = 0;
-        while let Some(loaded) =
-            records.next_key().map_err(|error| locate(&batch, &records, error))?
-        {
+        while let Some(loaded) = next_key()? {
+            // A batch may be a hundred times larger once it is decoded.
+            self.destination.take(0).map(drop)?;
             let is_past = loaded
                 .meta
                 .expire_at_ms

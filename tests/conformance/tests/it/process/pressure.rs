@@ -351,7 +351,7 @@ fn a_value_waits_for_eviction_and_one_that_can_never_fit_evicts_little() {
     let mut writer = server.client();
     drop(writer.try_send_raw(&encoded_set("huge", 100 * MB)));
     wait_until("it is closed", || client.info("clients", "connected_clients") == "1");
-    assert!(server.log().contains("more than the server has left"));
+    assert!(server.log().contains("which the server does not have left"));
     assert!(client.integer("DBSIZE") > 0, "none is left of {keys} keys");
     assert_peak_below(&server, CONTAINER);
 }

@@ -2,6 +2,7 @@
 //!
 //! `ulimit -m` stands in for the container, as in [`super::pressure`].
 
+use std::ops::Range;
 use std::process::Command;
 
 use ochre_base::rng::Rng;
@@ -14,7 +15,7 @@ use crate::observability::findings;
 use crate::replication::group::await_whole;
 
 /// Three full caches of 48 MB that form a group, with the leader first.
-fn group(options: &[&str]) -> Option<[Server; 3]> {
+pub(super) fn group(options: &[&str]) -> Option<[Server; 3]> {
     if !tier::has_from_linux("the size of anonymous memory") {
         return None;
     }
@@ -36,7 +37,7 @@ fn group(options: &[&str]) -> Option<[Server; 3]> {
 }
 
 /// Stores so many megabytes in values of 100 kB, which shrink to a third when they are compressed.
-fn store(client: &mut Client, prefix: &str, megabytes: usize) {
+pub(super) fn store(client: &mut Client, prefix: &str, megabytes: usize) {
     let mut rng = Rng::new(1);
     let words = Vec::from_iter((0..500).map(|_| format!("{:09} ", rng.below(1_000_000_000))));
     let text = String::from_iter((0..20_000).map(|_| words[rng.below(500) as usize].as_str()));
@@ -128,13 +129,37 @@ fn a_replica_stops_at_its_limit_with_a_finding_and_goes_on_with_more_memory() {
     assert!(!findings(reader).contains("no memory"));
 }
 
-#[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn a_start_that_does_not_fit_names_the_size_that_it_needs() {
-    // A machine with swap space lets the load go on.
+/// Whether the machine has swap space, with which no load is refused.
+fn has_swap() -> bool {
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
     let has_swap =
         !meminfo.lines().any(|line| line.starts_with("SwapFree:") && line.ends_with(" 0 kB"));
+    if has_swap {
+        eprintln!("Skipping the refusal of a load, because this machine has swap space.");
+    }
+    has_swap
+}
+
+/// Starts a server that must exit for lack of memory, and checks the megabytes that it asks for.
+pub(super) fn assert_needs(dir: &TempDir, limit: u64, options: &[&str], expected_mb: Range<u64>) {
+    if has_swap() {
+        return;
+    }
+
+    let port = free_port().to_string();
+    let mut start = Command::new("prlimit");
+    start.arg(format!("--rss={limit}")).arg(Program::Ochre.find().unwrap());
+    start.args(["--port", &port, "--bind", "127.0.0.1"]).args(options).current_dir(dir.path());
+    let output = start.output().unwrap();
+    let log = String::from_utf8_lossy(&output.stdout);
+    let needed = log.split_once("the server needs about ").unwrap_or_else(|| panic!("{log}")).1;
+    let needed_mb: u64 = needed.split(' ').next().unwrap().parse().unwrap();
+    assert!(!output.status.success() && expected_mb.contains(&needed_mb), "{log}");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_start_that_does_not_fit_names_the_size_that_it_needs() {
     if !tier::has_from_linux("the size of anonymous memory") {
         return;
     }
@@ -154,18 +179,7 @@ fn a_start_that_does_not_fit_names_the_size_that_it_needs() {
         first.client().ok("SAVE");
         first.kill();
 
-        let port = free_port().to_string();
-        let mut start = Command::new("prlimit");
-        start.arg(format!("--rss={}", 64 * MB)).arg(Program::Ochre.find().unwrap());
-        start.args(["--port", &port, "--bind", "127.0.0.1"]).args(options).current_dir(dir.path());
-        if !has_swap {
-            let output = start.output().unwrap();
-            let log = String::from_utf8_lossy(&output.stdout);
-            let needed =
-                log.split_once("the server needs about ").unwrap_or_else(|| panic!("{log}")).1;
-            let needed_mb: u64 = needed.split(' ').next().unwrap().parse().unwrap();
-            assert!(!output.status.success() && (100..150).contains(&needed_mb), "{log}");
-        }
+        assert_needs(&dir, 64 * MB, &options, 100..150);
         assert_eq!(dir.server(&options).client().integer("DBSIZE"), 800);
     }
 }
@@ -215,4 +229,38 @@ fn a_server_without_room_for_the_trainer_still_compresses() {
 
     wait_until("values are compressed", || client.info("cache", "compressed_values") != "0");
     assert_peak_below(&server, 24 * MB);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_replica_whose_snapshot_does_not_fit_has_a_finding_and_its_primary_has_none() {
+    if !tier::has_from_linux("the size of anonymous memory") || has_swap() {
+        return;
+    }
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let client = &mut primary.client();
+    store(client, "key", 70);
+    let replica = container(64 * MB, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+
+    wait_until("a second attempt", || client.stat("sync_full") >= 2);
+    assert!(findings(&mut replica.client()).contains("no memory for the writes of its primary"));
+    assert!(!findings(client).contains("restarted without"));
+    assert_peak_below(&replica, 64 * MB);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn replies_that_wait_for_the_group_do_not_fill_its_leader() {
+    let Some(nodes) = group(&[]) else { return };
+    let client = &mut nodes[0].client();
+    store(client, "old", 55);
+    let value = "v".repeat(12_000);
+    client.ok(&format!("SET value {value}"));
+
+    let mut readers = Vec::from_iter((0..150).map(|_| nodes[0].client()));
+    readers.iter_mut().for_each(|reader| reader.send_raw(&b"GET value\r\n".repeat(40)));
+    for reader in &mut readers {
+        (0..40).for_each(|_| assert_eq!(reader.reply().bytes(), Some(value.as_bytes())));
+    }
+    assert_peak_below(&nodes[0], CONTAINER);
 }

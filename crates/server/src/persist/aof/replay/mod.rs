@@ -9,9 +9,10 @@
 //!
 //! With `key-load-delay`, a batch has one command.
 
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 
-use ochre_aof::walk::{Step, Walk};
+use ochre_aof::walk::{Large, Step, Walk};
+use ochre_base::ledger;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::parallel::WINDOW_BYTES;
 use ochre_engine::request::replay::Replay;
@@ -20,7 +21,7 @@ use ochre_os::channel::channel;
 use ochre_os::thread;
 
 use super::error::ReplayError;
-use crate::persist::load::{Destination, Pace};
+use crate::persist::load::{Destination, Pace, TooLarge};
 
 /// The remaining commands of a file.
 #[derive(Debug)]
@@ -52,20 +53,24 @@ struct Batch {
     offsets: Vec<u64>,
     /// The file offset after the batch.
     end: u64,
+    /// This batch is a large command, or the next one will be. The next one is read only after this one has run,
+    /// because it may fit only then.
+    is_read_alone: bool,
     /// The result of the replay, if this batch is the last.
     result: Option<Result<End, ReplayError>>,
 }
 
 impl Batch {
-    /// Reads commands until the batch has `size` bytes, or the file ends.
-    fn read<R: Read>(walk: &mut Walk<R>, size: usize) -> Self {
+    /// Reads commands until the batch has `size` bytes, or the file ends. `first` applies to its first command.
+    fn read<R: Read>(engine: &Engine, walk: &mut Walk<R>, size: usize, first: Large) -> Self {
         let mut batch = Self { bytes: Vec::with_capacity(2 * size), ..Self::default() };
 
-        while batch.bytes.len() < size && batch.result.is_none() {
+        while batch.bytes.len() < size && batch.result.is_none() && !batch.is_read_alone {
+            walk.set_large(if batch.bytes.is_empty() { first } else { Large::Waits });
             batch.result = match walk.step(1) {
                 Ok(Step::Commands) => {
-                    batch.bytes.extend_from_slice(walk.bytes());
                     batch.offsets.push(walk.offset());
+                    walk.move_into(&mut batch.bytes);
                     None
                 }
                 Ok(Step::Note(_)) => None,
@@ -74,10 +79,18 @@ impl Batch {
                 Ok(Step::Broken(why)) => {
                     Some(Err(ReplayError::Syntax { offset: walk.offset(), why }))
                 }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    batch.is_read_alone = true;
+                    None
+                }
+                Err(error) if error.kind() == ErrorKind::OutOfMemory => {
+                    Some(Err(TooLarge::at(engine, ledger::size()).into()))
+                }
                 Err(error) => Some(Err(error.into())),
             };
         }
 
+        batch.is_read_alone |= batch.bytes.len() > 4 * WINDOW_BYTES;
         batch.end = walk.end();
         batch
     }
@@ -94,13 +107,14 @@ pub(super) fn replay<R: Read + Send>(
         Replay::new(engine, LazyFree::inline(), engine.host.now()).with_threads(threads);
     let mut pace = Pace::new(engine);
     let mut count = 0;
+    let destination = Destination { engine, aside: None };
 
     thread::scope(|scope| {
         let (requests, sizes) = channel();
         let (sender, batches) = channel();
         scope.spawn("aof-reader", move || {
-            while let Ok(size) = sizes.recv() {
-                if sender.send(Batch::read(&mut walk, size)).is_err() {
+            while let Ok((size, first)) = sizes.recv() {
+                if sender.send(Batch::read(engine, &mut walk, size, first)).is_err() {
                     return;
                 }
             }
@@ -108,17 +122,24 @@ pub(super) fn replay<R: Read + Send>(
 
         let mut batch = Batch { end: commands.at, ..Batch::default() };
         loop {
-            if batch.result.is_none() {
-                let size = if pace.waits() { 1 } else { WINDOW_BYTES };
-                requests.send(size).expect("only a panic ends the reader early");
+            let size = if pace.waits() { 1 } else { WINDOW_BYTES };
+            let read_next =
+                |first| requests.send((size, first)).expect("only a panic ends the reader early");
+            if batch.result.is_none() && !batch.is_read_alone {
+                read_next(Large::Waits);
             }
 
-            replay.run(&mut batch.bytes).map_err(|refusal| {
+            let room = destination.take(batch.bytes.len())?;
+            replay.run(&mut std::mem::take(&mut batch.bytes)).map_err(|refusal| {
                 let offset = batch.offsets.get(refusal.at).copied().unwrap_or(batch.end);
                 ReplayError::Refused { refusal, offset }
             })?;
+            drop(room);
             engine.loading.reached(commands.before + batch.end);
-            Destination { engine, aside: None }.keep_limit(batch.end)?;
+            destination.keep_limit(batch.end)?;
+            if batch.result.is_none() && batch.is_read_alone {
+                read_next(Large::Asks);
+            }
 
             if !batch.offsets.is_empty() {
                 count += batch.offsets.len() as u64;

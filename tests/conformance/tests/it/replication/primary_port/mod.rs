@@ -189,7 +189,8 @@ fn a_relay_holds_little_when_either_end_does_not_read() {
     assert!(relayed_memory() < 64 << 10);
     assert!((0..20).all(|_| client.reply().bytes() == Some(value.as_bytes())));
 
-    // The primary reads nothing from a blocked client, so the sender has to wait.
+    // The primary reads only half of this limit from a blocked client, so the sender has to wait.
+    nodes[0].admin().ok("CONFIG SET client-query-buffer-limit 2mb");
     client.send(&["BLPOP", "list", "0"]);
     assert!(client.try_send(&["SET", "k", &value.repeat(20)]).is_err());
     assert!(relayed_memory() < 64 << 10);
