@@ -8,7 +8,7 @@
 use std::io::{ErrorKind, Read};
 
 use ochre_base::buffer::resize_zeroed;
-use ochre_base::ledger::{self, Room};
+use ochre_base::ledger::{self, Response, Room};
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
 use ochre_base::{lzf, memory};
@@ -358,6 +358,10 @@ impl<R: Read> Input<R> {
     #[inline]
     pub(crate) fn string_into(&mut self, out: &mut Vec<u8>) -> Result<()> {
         out.clear();
+        // The segments of a table split at about the same time, so a few elements can add megabytes.
+        if self.asks && ledger::calls_for(Response::HoldWrites) {
+            reserve(0)?;
+        }
         match self.head()? {
             Head::Int(n) => out.extend_from_slice(format_i64(n, &mut [0; I64_TEXT_MAX])),
             Head::Plain(len) => self.take_into(len, out)?,
