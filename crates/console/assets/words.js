@@ -593,7 +593,7 @@ export const zh = {
   '{0} of {1} connections are in use. Further ones are refused.': '当前连接数 {0}，上限 {1}，超出后将拒绝新连接。',
   'maxclients is almost reached': '连接数接近 maxclients 上限',
   'Client {0} reads too slowly': '客户端 {0} 读取过慢',
-  '{0} wait to be sent. It is disconnected at {1}.': '有 {0} 等待发送，到 {1} 会被断开。',
+  '{0} wait to be sent. Its lowest output limit is {1}.': '有 {0} 等待发送，它最低的输出上限是 {1}。',
   'Replace the file, and set tls-cert-file again to load it.':
     '请更换证书文件，再重新设置一次 tls-cert-file 即可生效。',
   'One is {0} % busy, another {1} %. More connections spread the load.':

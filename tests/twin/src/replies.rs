@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use super::clients::NO_MEMORY;
+
 /// The number of errors of each kind.
 pub(super) type Errors = BTreeMap<String, u64>;
 
@@ -92,6 +94,8 @@ fn length(line: &[u8]) -> u64 {
 /// two servers never evict the same keys.
 fn kind_of(error: &str) -> Option<String> {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    // As a reason, an error has lost its code.
+    let error = if error.starts_with("not enough memory") { NO_MEMORY } else { error };
     let harmless = ["EXECABORT", "NOGROUP", "ERR no such key"];
     if harmless.iter().any(|start| error.starts_with(start)) {
         return None;

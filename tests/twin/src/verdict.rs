@@ -153,7 +153,9 @@ impl Comparison {
         // A follower needs one more copy of a request.
         let allowance =
             job.maxmemory / 4 + if job.fault.is_some() { job.largest_request() } else { 0 };
-        ochre.evicted_keys > redis.evicted_keys
+        // After a flush Redis gets all data again from a client, but an undo may be refused.
+        job.event != Some(Event::Undo)
+            && ochre.evicted_keys > redis.evicted_keys
             && ochre.data_bytes + allowance < redis.data_bytes.min(job.maxmemory)
     }
 

@@ -31,7 +31,7 @@ pub(super) fn output_buffer(evidence: &Evidence<'_>) -> Option<Advice> {
     let title =
         phrase!("Client {0} reads too slowly", evidence.report.text(Field::FULLEST_OUTPUT_ADDR));
     let detail = if limit > 0.0 {
-        phrase!("{0} wait to be sent. It is disconnected at {1}.", size(bytes), size(limit))
+        phrase!("{0} wait to be sent. Its lowest output limit is {1}.", size(bytes), size(limit))
     } else {
         phrase!("{0} wait to be sent. It has no output limit.", size(bytes))
     };

@@ -250,6 +250,32 @@ fn a_replica_whose_snapshot_does_not_fit_has_a_finding_and_its_primary_has_none(
 
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
+fn an_aof_whose_deletions_leave_holes_loads_in_the_container_of_its_data() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let dir = TempDir::new("holes");
+    let options = ["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
+    let mut first = dir.server(&options);
+    let client = &mut first.client();
+    for bytes in [2500, 5000] {
+        let value = "v".repeat(bytes);
+        let count = 40_000_000 / bytes;
+        (0..count).for_each(|n| client.ok(&format!("SET {bytes}:{n} {value}")));
+        for n in (0..count).filter(|n| n % 8 > 0) {
+            assert_eq!(client.integer(&format!("DEL {bytes}:{n}")), 1);
+        }
+    }
+    first.kill();
+
+    let path = ["--dir", dir.path().to_str().unwrap()];
+    let second = container(CONTAINER, &[&options[..], &path].concat());
+    wait_until("all is loaded", || second.client().line("DBSIZE") == Value::Integer(3000));
+    assert_peak_below(&second, CONTAINER);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn replies_that_wait_for_the_group_do_not_fill_its_leader() {
     let Some(nodes) = group(&[]) else { return };
     let client = &mut nodes[0].client();
