@@ -21,7 +21,7 @@ pub const PLANTED: &[Planted] = &[
     ("ExitBeforeElection", Cluster, &["hand-over"], 947),
     ("WaitOutLostElection", Cluster, &["protection"], 65599),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
-    ("LeaveDivergedBehind", Cluster, &["migration"], 2409),
+    ("LeaveDivergedBehind", Cluster, &["migration"], 4297),
     ("NeverAsk", Replicas, &["memory"], 11),
     ("RunOnReplica", Replicas, &["primary-port"], 42),
     ("VoteTwice", Sentinel, &["vote", "majority"], 1654),
@@ -34,8 +34,8 @@ pub const PLANTED: &[Planted] = &[
     ("WrongReplica", Sentinel, &["choice"], 345),
     ("UnsyncedVote", Sentinel, &["majority"], 4),
     ("TrustEmptyStart", Sentinel, &["protection"], 315),
-    ("StaleOffsets", Sentinel, &["choice", "loss"], 12944),
-    ("IgnorePromoted", Sentinel, &["choice"], 583),
+    ("StaleOffsets", Sentinel, &["choice", "loss"], 15343),
+    ("IgnorePromoted", Sentinel, &["choice"], 1384),
     ("UnsyncedVote", Cluster, &["majority"], 19),
     ("VoteTwice", Cluster, &["vote", "majority"], 697),
     ("CountReplicas", Cluster, &["suspicion"], 169),
@@ -47,7 +47,7 @@ pub const PLANTED: &[Planted] = &[
     ("ReportsNeverAge", Cluster, &["suspicion"], 137),
     ("ForgetOpenSlots", Cluster, &["loss", "recovery"], 69),
     ("YieldImportedSlots", Cluster, &["loss", "recovery"], 17),
-    ("SkipLeasePings", Cluster, &["suspicion"], 2447),
+    ("SkipLeasePings", Cluster, &["suspicion"], 2597),
     ("NoSlotCheck", Cluster, &["search"], 946),
     ("NoFreeze", Cluster, &["search"], 786),
     ("LocalStatistics", Cluster, &["search"], 106),
@@ -56,17 +56,17 @@ pub const PLANTED: &[Planted] = &[
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
-    ("NoCatchUp", Sentinel, &["linearizable"], 55),
+    ("NoCatchUp", Sentinel, &["linearizable"], 83),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 9027),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 35336),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
 
 /// Like [`PLANTED_IN_GROUPS`], for `--kubernetes`.
 pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
     ("TrustUnclean", Sentinel, &["linearizable"], 24804),
-    ("NoRetention", Sentinel, &["full-sync"], 3113),
+    ("NoRetention", Sentinel, &["full-sync"], 8603),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
     ("NoReserve", Sentinel, &["liveness"], 2424),
 ];

@@ -305,19 +305,6 @@ impl Defragmenter {
     }
 }
 
-/// Runs a whole pass on the calling thread, for a load. The task does nothing during one.
-pub(crate) fn whole_pass(engine: &Engine) {
-    let slabs = Slabs::of_process();
-    let mut step = Defrag::new(slabs.as_ref().map(|slabs| slabs as &dyn Heap), &|| false);
-    let mut pass = Pass::default();
-    allocator::without_thread_cache(|| {
-        while !matches!(
-            pass.step(&engine.shards, &mut step),
-            Some(Defragged::Done | Defragged::Blocked)
-        ) {}
-    });
-}
-
 /// The resident bytes, if they are above their bound even after free pages have been returned.
 fn resident_above_bound(maxmemory: usize) -> Option<usize> {
     let unused = maxmemory.saturating_sub(memory::counted());

@@ -6,10 +6,13 @@ use ochre_engine::engine::Engine;
 use ochre_keyspace::compression::Window;
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
+use ochre_keyspace::db::{DbCursor, Defragged};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
+use ochre_types::defrag::{Defrag, Heap};
 
 use super::TempKeyspace;
+use crate::process::allocator::{self, Slabs};
 use crate::process::container;
 
 /// The share of the values' memory that a new dictionary must save. It is lower than for a running
@@ -69,6 +72,21 @@ impl Destination<'_> {
     pub(crate) fn take(&self, bytes: usize) -> Result<Room, TooLarge> {
         ledger::take_for_load(bytes)
             .map_err(|_| TooLarge::at(self.engine, memory::counted() + bytes))
+    }
+
+    /// Runs a whole defragmentation pass. The server's own task does nothing during a load.
+    pub(crate) fn defragment(&self) {
+        let slabs = Slabs::of_process();
+        let mut step = Defrag::new(slabs.as_ref().map(|slabs| slabs as &dyn Heap), &|| false);
+        let mut pass = |shard: &mut Shard| {
+            for (_, db) in shard.dbs_mut() {
+                let mut cursor = DbCursor::default();
+                while db.defrag(&mut cursor, &mut step) == Defragged::Paused {}
+            }
+        };
+        allocator::without_thread_cache(|| {
+            self.engine.shards.ids().for_each(|id| self.with_shard(id, &mut pass));
+        });
     }
 
     /// Compresses the keys that were stored raw, and trains a dictionary if that is due. The data may fit

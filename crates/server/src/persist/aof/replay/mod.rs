@@ -21,7 +21,6 @@ use ochre_os::channel::channel;
 use ochre_os::thread;
 
 use super::error::ReplayError;
-use crate::event_loop::defrag;
 use crate::persist::load::{Destination, Pace, TooLarge};
 
 /// The allocator may free a page only in the pass after the one that has thinned it out.
@@ -103,12 +102,12 @@ impl Batch {
 /// Asks for memory, and again after each of a few passes. The deletions of a file leave the same holes as they
 /// did in the server that wrote it, and that one fitted only because it defragmented.
 fn with_defragmentation<T>(
-    engine: &Engine,
+    destination: &Destination<'_>,
     ask: impl Fn() -> Result<T, TooLarge>,
 ) -> Result<T, TooLarge> {
     (0..PASSES_MAX).fold(ask(), |answer, _| {
         answer.or_else(|_| {
-            defrag::whole_pass(engine);
+            destination.defragment();
             ask()
         })
     })
@@ -147,14 +146,14 @@ pub(super) fn replay<R: Read + Send>(
                 read_next(Large::Waits);
             }
 
-            let room = with_defragmentation(engine, || destination.take(batch.bytes.len()))?;
+            let room = with_defragmentation(&destination, || destination.take(batch.bytes.len()))?;
             replay.run(&mut std::mem::take(&mut batch.bytes)).map_err(|refusal| {
                 let offset = batch.offsets.get(refusal.at).copied().unwrap_or(batch.end);
                 ReplayError::Refused { refusal, offset }
             })?;
             drop(room);
             engine.loading.reached(commands.before + batch.end);
-            with_defragmentation(engine, || destination.keep_limit(batch.end))?;
+            with_defragmentation(&destination, || destination.keep_limit(batch.end))?;
             if batch.result.is_none() && batch.is_read_alone {
                 read_next(Large::Asks);
             }
