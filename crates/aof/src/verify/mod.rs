@@ -17,7 +17,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Take};
 use std::ops::Range;
 
 use crate::notes::{Note, Position, SEAL_MAX, SECTOR, Seal, Sealer};
-use crate::walk::{Step, Walk};
+use crate::walk::{Large, Step, Walk};
 
 /// Distance from the file's end, in bytes, within which a lost sector may have erased the only
 /// checksum line: two pages.
@@ -84,7 +84,8 @@ impl Stream {
 }
 
 impl Verdict {
-    /// Reads the last `bytes` bytes of the replication stream, or as many as the file has.
+    /// Reads the last `bytes` bytes of the replication stream, or as many as the file has. It is empty if a
+    /// command among them does not fit into memory beside the loaded data.
     ///
     /// # Errors
     /// The file cannot be read, or has changed.
@@ -95,9 +96,14 @@ impl Verdict {
         let mark = marks.iter().rfind(|(_, offset)| *offset <= from).or(marks.first());
         let Some(&(start, mut offset)) = mark else { return Ok(Vec::new()) };
         let mut walk = Walk::new(section(file, start..self.sealed)?, Vec::new(), start);
+        walk.set_large(Large::Asks);
         let mut backlog = Vec::new();
         while offset < position.offset {
-            match walk.step(usize::MAX)? {
+            let step = match walk.step(usize::MAX) {
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory => return Ok(Vec::new()),
+                step => step?,
+            };
+            match step {
                 Step::Commands => {
                     let skipped = from.saturating_sub(offset) as usize;
                     backlog.extend_from_slice(walk.bytes().get(skipped..).unwrap_or_default());
