@@ -87,7 +87,9 @@ fn restore_options_and_errors_match_redis() {
             &[b"CONFIG", b"SET", b"maxmemory-policy", b"noeviction"],
         ];
         for step in steps {
-            pair.run(step, &[]);
+            // A second may end between a RESTORE and the question.
+            let is_idle_time = step.get(1) == Some(&&b"IDLETIME"[..]);
+            pair.run(step, if is_idle_time { &[Norm::Near(5)] } else { &[] });
         }
         pair.run(&[&b"RESTORE"[..], b"e", b"50000", hello], &[]);
         pair.run(&["PTTL", "e"], &[Norm::Near(2000)]);
