@@ -109,11 +109,16 @@ fn a_replica_stops_at_its_limit_with_a_finding_and_goes_on_with_more_memory() {
     let reader = &mut replica.client();
     reader.await_link();
 
-    store(&mut primary.client(), "key", 80);
+    // A replica that lags reads ahead, and at its limit drops that buffer for a full synchronization.
+    let writer = &mut primary.client();
+    for n in 0..80 {
+        store(writer, &format!("key{n}-"), 1);
+        writer.integer("WAIT 1 200");
+    }
     wait_until("the finding", || {
         findings(reader).contains("no memory for the writes of its primary")
     });
-    assert_eq!(reader.integer("STRLEN key0"), 100_000);
+    assert_eq!(reader.integer("STRLEN key0-0"), 100_000);
     assert_peak_below(&replica, 64 * MB);
 
     let pid = replica.pid().to_string();
