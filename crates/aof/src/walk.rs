@@ -39,9 +39,9 @@ pub enum Step {
 /// The treatment of a command of several blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Large {
-    /// It is read into a buffer that doubles.
+    /// The command is read into a buffer that doubles.
     Read,
-    /// Its buffer takes its room from the ledger. Without that, the step fails with [`ErrorKind::OutOfMemory`].
+    /// The buffer takes its room from the ledger. Without that, the step fails with [`ErrorKind::OutOfMemory`].
     Asks,
     /// The step fails with [`ErrorKind::WouldBlock`], and can be repeated.
     Waits,

@@ -119,15 +119,15 @@ pub enum Item {
     End,
 }
 
-/// What [`RdbReader::next_piece`] does with a key's record of more than so many bytes. The record and the
+/// The treatment of a key's record of more than so many bytes in [`RdbReader::next_piece`]. The record and the
 /// value that is decoded from it would need the memory twice.
 #[derive(Debug, Clone, Copy)]
 pub enum LongRecords {
-    /// It is a record like any other.
+    /// The record is returned like any other.
     Kept,
-    /// It is decoded while it is read, and returned as an [`Item::Key`].
+    /// The record is decoded while it is read, and returned as an [`Item::Key`].
     Decoded(usize),
-    /// It is passed over.
+    /// The record is skipped.
     Skipped(usize),
 }
 

@@ -21,7 +21,7 @@ fn largest_other<'a>(evidence: &Evidence<'a>) -> (&'a str, f64) {
     others.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default()
 }
 
-/// What fills the container or the machine. The data is nearly always the largest holder, but seldom the cause.
+/// The advice for a full container or machine. The data is nearly always the largest holder, but seldom the cause.
 pub(super) fn full_container(evidence: &Evidence<'_>) -> Phrase {
     let (name, bytes) = largest_other(evidence);
     if bytes >= evidence.report.number(Field::PROCESS_MEMORY_MAX) / 32.0 {
