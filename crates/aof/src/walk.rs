@@ -39,7 +39,7 @@ pub enum Step {
 /// The treatment of a command of several blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Large {
-    /// The command is read into a buffer that doubles.
+    /// The command is read into a buffer that doubles, up to its size.
     Read,
     /// The buffer takes its room from the ledger. Without that, the step fails with [`ErrorKind::OutOfMemory`].
     Asks,
@@ -305,12 +305,17 @@ impl<R: Read> Walk<R> {
         // Double the buffer, so that a large command is reparsed only a few times.
         let mut room = BLOCK.max(start);
         let lacking = wanted(&self.bytes, &self.args).saturating_sub(start);
+        let needed = lacking.max(start / 4) + TAIL;
         match self.large {
             _ if lacking.max(start) <= BLOCK => {}
-            Large::Read => {}
+            Large::Read => {
+                // The stated length may be damaged, so it can only shorten the last step.
+                room = room.min(needed);
+                self.bytes.reserve_exact(room);
+            }
             Large::Waits => return Err(ErrorKind::WouldBlock.into()),
             Large::Asks => {
-                room = lacking.max(start / 4) + TAIL;
+                room = needed;
                 // The old buffer may be copied.
                 let _room =
                     ledger::take_for_load(start + room).map_err(|_| ErrorKind::OutOfMemory)?;

@@ -6,7 +6,8 @@
 //!
 //! **The disk is not believed.** Each file is checked against its seals before its commands run
 //! (`ochre_aof::verify`). A torn tail is moved to a file of its own (`aof-load-truncated`). Damage
-//! fails the start, and changes no file.
+//! fails the start, and changes no file. The check of a command needs memory for all of it, so files of commands
+//! are checked before the base has filled the container.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -33,6 +34,7 @@ use crate::process::log;
 struct Source<'a> {
     path: PathBuf,
     name: &'a str,
+    is_base: bool,
     bytes: u64,
     /// Total size of the preceding files.
     before: u64,
@@ -43,6 +45,12 @@ struct Source<'a> {
     is_rewritten: bool,
     /// Offset at which recovery stops.
     stop: Option<u64>,
+}
+
+impl Source<'_> {
+    fn fail(&self, error: FileError) -> AofError {
+        AofError::File { path: self.path.clone(), error: Box::new(error) }
+    }
 }
 
 /// Loads the files of a manifest, and returns the verdict on each.
@@ -56,12 +64,13 @@ pub(crate) fn read_all(
 ) -> Result<Vec<Verdict>, AofError> {
     let began = now();
     let sizes = sizes(dir, manifest)?;
-    let mut verdicts = Vec::new();
+    let mut sources = Vec::new();
 
     for (at, entry) in manifest.files().enumerate() {
         let source = Source {
             path: dir.join(&entry.name),
             name: &entry.name,
+            is_base: entry.part == Part::Base,
             bytes: sizes[at],
             before: sizes[..at].iter().sum(),
             is_last: sizes[at + 1..].iter().all(|&bytes| bytes == 0),
@@ -72,21 +81,25 @@ pub(crate) fn read_all(
             manifest.check_base(source.bytes).map_err(AofError::ShortBase)?;
         }
 
-        let file_began = now();
-        let verdict = read(engine, &source, settings, file_began).map_err(|error| {
-            AofError::File { path: source.path.clone(), error: Box::new(error) }
-        })?;
-        verdicts.push(verdict);
-        log::notice(&format!(
-            "DB loaded from {} file {}: {} seconds",
-            if entry.part == Part::Base { "base" } else { "incr" },
-            entry.name,
-            seconds_since(file_began, now())
-        ));
-
-        if source.stop.is_some() {
+        let verdict = check_ahead(engine, &source, settings).map_err(|error| source.fail(error))?;
+        let is_last = source.stop.is_some();
+        sources.push((source, verdict));
+        if is_last {
             break;
         }
+    }
+
+    let mut verdicts = Vec::new();
+    for (source, verdict) in sources {
+        let file_began = now();
+        let verdict = read(engine, &source, verdict, settings, file_began);
+        verdicts.push(verdict.map_err(|error| source.fail(error))?);
+        log::notice(&format!(
+            "DB loaded from {} file {}: {} seconds",
+            if source.is_base { "base" } else { "incr" },
+            source.name,
+            seconds_since(file_began, now())
+        ));
     }
 
     let seconds = seconds_since(began, now());
@@ -102,10 +115,43 @@ pub(crate) fn begins_with_snapshot(file: &mut File) -> io::Result<bool> {
     Ok([&b"REDIS"[..], b"VALKEY", COMPRESSED_MAGIC].iter().any(|it| magic.starts_with(it)))
 }
 
-/// Loads one file: an RDB, commands, or an RDB preamble followed by commands.
+/// The verdict on a file of commands. Those behind a snapshot can be found only by loading it.
+fn check_ahead(
+    engine: &'static Engine,
+    source: &Source<'_>,
+    settings: &Settings,
+) -> Result<Option<Verdict>, FileError> {
+    let mut file = File::open(&source.path).map_err(FileError::Open)?;
+    if begins_with_snapshot(&mut file)? {
+        return Ok(None);
+    }
+    Ok(Some(check(engine, &mut file, 0, source, settings)?))
+}
+
+/// The verdict on a file's commands, which begin at the offset `at`.
+fn check(
+    engine: &'static Engine,
+    file: &mut File,
+    at: u64,
+    source: &Source<'_>,
+    settings: &Settings,
+) -> io::Result<Verdict> {
+    let mut reader = UntilShutdown { engine, file };
+    let verdict = verify(&mut reader, at..source.bytes)?;
+    let is_unsealed = verdict.sealed < verdict.good && !matches!(verdict.tail, Tail::Damaged(_));
+    if is_unsealed && source.is_last && identity::was_always_synced(settings) {
+        // These commands were never acknowledged, and would cost the node its position in its group.
+        return Ok(Verdict { tail: Tail::Torn, ..verify(&mut reader, at..verdict.sealed)? });
+    }
+    Ok(verdict)
+}
+
+/// Loads one file: an RDB, commands, or an RDB preamble followed by commands. `verdict` is that of
+/// [`check_ahead`].
 fn read(
     engine: &'static Engine,
     source: &Source<'_>,
+    verdict: Option<Verdict>,
     settings: &Settings,
     now: Now,
 ) -> Result<Verdict, FileError> {
@@ -128,13 +174,10 @@ fn read(
         succeed(engine, head.predecessor);
     }
 
-    let mut reader = UntilShutdown { engine, file: &mut file };
-    let mut verdict = verify(&mut reader, at..source.bytes)?;
-    let is_unsealed = verdict.sealed < verdict.good && !matches!(verdict.tail, Tail::Damaged(_));
-    if is_unsealed && source.is_last && identity::was_always_synced(settings) {
-        // These commands were never acknowledged, and would cost the node its position in its group.
-        verdict = Verdict { tail: Tail::Torn, ..verify(&mut reader, at..verdict.sealed)? };
-    }
+    let verdict = match verdict {
+        Some(verdict) => verdict,
+        None => check(engine, &mut file, at, source, settings)?,
+    };
     if verdict.good == 0 && source.name.ends_with(".base.rdb") {
         // An emptied base would pass for an AOF without commands.
         return Err(FileError::NoSnapshot);
