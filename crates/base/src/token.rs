@@ -60,7 +60,7 @@ pub enum Phase {
     Running,
     /// The command has changed data. Its limit no longer applies; only the end of all memory stops it.
     Written,
-    /// The command comes from the primary or a file, and is never refused.
+    /// The command comes from the primary or a file. It has no limit, and even its reads have the claim of a write.
     Unlimited,
 }
 
@@ -95,6 +95,8 @@ thread_local! {
     static OVERDRAWN: Cell<usize> = const { Cell::new(0) };
     /// In a debug build, the bytes that the command has taken for other holders.
     static TAKEN: Cell<usize> = const { Cell::new(0) };
+    /// The bytes that the command would have held with its latest request to the ledger.
+    static LACKED: Cell<usize> = const { Cell::new(0) };
     static IS_STOPPABLE: Cell<bool> = const { Cell::new(false) };
     /// The reason for which the read has stopped. Only set inside [`stoppable`].
     static STOPPED: Cell<Option<Stop>> = const { Cell::new(None) };
@@ -134,6 +136,14 @@ impl Budget {
             phase: Phase::Running,
             ..UNLIMITED
         }))
+    }
+
+    /// Begins the budget of a command from the primary or a file. Only the end of all memory stops it.
+    #[inline]
+    pub fn of_replay() -> Self {
+        memory::set_largest_growth(0);
+        let (base, granted) = (memory::of_thread(), ledger::step());
+        Self(ACCOUNT.swap(Account { base, granted, ..UNLIMITED }))
     }
 
     /// Begins a budget that never runs out.
@@ -220,6 +230,11 @@ pub fn was_denied() -> bool {
     ACCOUNT.load().denial.is_some()
 }
 
+/// The bytes that a command is known to need, after [`was_denied`].
+pub fn lacked() -> usize {
+    LACKED.load()
+}
+
 /// Records that the caller's own limit has refused memory.
 pub fn note_denial() {
     update(|account| account.denial = account.denial.or(Some(Denial::Exhausted)));
@@ -268,7 +283,8 @@ pub fn draw(bytes: impl FnOnce() -> usize) {
 /// Notes in a debug build whether the command has allocated more than the whole reserve without asking.
 #[inline]
 pub(crate) fn audit() {
-    if cfg!(debug_assertions) {
+    // The link or the loader has taken the room for a replayed command's arguments.
+    if cfg!(debug_assertions) && phase() != Phase::Unlimited {
         let reserve = Priority::Low as usize * ledger::step();
         let allowed = ACCOUNT.load().granted.saturating_add(reserve).saturating_add(TAKEN.load());
         OVERDRAWN.store(OVERDRAWN.load().max(spent().saturating_sub(allowed)));
@@ -349,10 +365,12 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
         return true;
     } else {
         let next_copy = memory::largest_growth().min(held);
-        let is_write = has_written && !IS_STOPPABLE.load();
+        let is_write = account.phase == Phase::Unlimited || (has_written && !IS_STOPPABLE.load());
+        let wanted = bytes.saturating_add(ledger::step() + next_copy + account.set_aside);
+        LACKED.store(held.saturating_add(wanted));
         account.loan.get_or_insert_with(Loan::begin).extend(Request {
             held,
-            wanted: bytes.saturating_add(ledger::step() + next_copy + account.set_aside),
+            wanted,
             is_restartable: phase == Phase::Restartable,
             priority: if is_write { Priority::High } else { Priority::Low },
         })
@@ -360,10 +378,13 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
 
     match result {
         Ok(()) => account.granted = needed.saturating_add(ledger::step()),
+        Err(_) if account.phase == Phase::Unlimited && ledger::has_swap() => {
+            account.granted = usize::MAX;
+        }
         Err(denial) => account.denial = Some(denial),
     }
     ACCOUNT.store(account);
-    result.is_ok()
+    result.is_ok() || account.granted == usize::MAX
 }
 
 /// Counts one step of work. Fails if the command must stop.

@@ -515,7 +515,7 @@ impl Worker {
     #[inline]
     pub(crate) fn budget(&self, engine: &Engine) -> Budget {
         if self.is_replaying() {
-            Budget::unlimited()
+            Budget::of_replay()
         } else {
             Budget::begin(engine.command_budget(&self.runtime.settings))
         }

@@ -310,11 +310,15 @@ fn take_last(bytes: usize) -> Result<Room, Lack> {
     // A refusal ends the load, so it must not rest on an old measurement.
     if bytes > step() + LOAD_MARGIN || sheet().balance().lack(bytes, EXHAUSTED_STEPS) > 0 {
         measure_for(bytes, EXHAUSTED_STEPS);
-        let has_swap = || ochre_os::platform::free_swap().is_some_and(|bytes| bytes > 0);
         return take_measured(bytes, EXHAUSTED_STEPS)
             .or_else(|lack| if has_swap() { Ok(Room::UNRECORDED) } else { Err(lack) });
     }
     Ok(Room::UNRECORDED)
+}
+
+/// Whether the kernel may let the process go on beyond its limit. A write that has been stored is then not refused.
+pub(crate) fn has_swap() -> bool {
+    ochre_os::platform::free_swap().is_some_and(|bytes| bytes > 0)
 }
 
 /// Like [`take`], for a caller that learns the priority only at run time.

@@ -92,9 +92,9 @@ impl Applier {
         (done, is_paused)
     }
 
-    /// Takes the room for a command of which `bytes` more are about to arrive, and for its copy in the log.
+    /// Takes the room for `bytes` more. If there is none, the wait for memory begins or goes on.
     pub fn take_room(&mut self, bytes: usize) -> Option<Room> {
-        room::for_stream(self.engine, &mut self.worker, &mut self.session.claim, 2 * bytes)
+        room::for_stream(self.engine, &mut self.worker, &mut self.session.claim, bytes)
     }
 
     /// The time for which the next command has waited for memory.

@@ -3,7 +3,7 @@
 
 use ochre_base::clock::Now;
 use ochre_command::ReplyError;
-use ochre_command::outcome::DB_OUT_OF_RANGE;
+use ochre_command::outcome::{DB_OUT_OF_RANGE, OVER_BUDGET};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser, push_command};
@@ -41,6 +41,11 @@ impl Refusal {
     /// Whether the command names a database that this server does not have.
     pub fn lacks_database(&self) -> bool {
         self.reason == DB_OUT_OF_RANGE.0
+    }
+
+    /// Whether the command's result does not fit into memory.
+    pub fn lacks_memory(&self) -> bool {
+        self.reason == OVER_BUDGET.0
     }
 
     /// The name of the command, if this server does not know it.

@@ -9,13 +9,17 @@
 //! with the file, the offset and the reason. A command of the primary's stream is skipped, as Redis
 //! and Valkey do, since offsets must agree. So is one in a replica's file, or after
 //! `--skip-unloadable`. If it was a write, a replica has diverged ([`Divergence`]). `propagation-error-behavior` can end the process instead.
+//!
+//! **The end of all memory** stops a result such as that of SUNIONSTORE, because otherwise the kernel would kill the
+//! process. No such write is skipped: a file does not load, and a replica applies nothing more until it has a snapshot.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
+use ochre_base::token;
 use ochre_base::trace::{self, Trace};
 use ochre_command::ReplyError;
-use ochre_command::outcome::{NO_SUCH_KEY, NOT_FLOAT, NOT_INTEGER, SYNTAX};
+use ochre_command::outcome::{NO_SUCH_KEY, NOT_FLOAT, NOT_INTEGER, OVER_BUDGET, SYNTAX};
 use ochre_command::spec::{Flags, Special};
 use ochre_config::snapshot::PropagationError;
 use ochre_replication::group::Machine;
@@ -85,11 +89,15 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     cx.worker.replay_outcome.error = Some(text.clone());
 
     let is_membership = error.0 == UNKNOWN_MEMBERSHIP.0;
-    let refused = refused || is_membership;
+    let lacks_memory = token::was_denied();
+    let refused = refused || is_membership || lacks_memory;
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = (is_replica && engine.loading.is_on())
         || (engine.loading.skips_unloadable() && !selects(row));
+    if cx.worker.source == Source::File && lacks_memory {
+        return cx.worker.replay_outcome.refuse(OVER_BUDGET.0.into());
+    }
     if cx.worker.source == Source::File && stops(row, refused, error) && !is_skipped {
         cx.worker.replay_outcome.refuse(text);
         return;
@@ -118,7 +126,13 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         trace::emit(|| Trace::StreamError { error: line.clone() });
     }
 
+    if lacks_memory {
+        engine.primary_link.note_lack(token::lacked());
+        cx.worker.replay_outcome.refuse(text.clone());
+    }
+
     let is_write = is_membership
+        || lacks_memory
         || row.is_none_or(|row| row.spec.flags.contains(Flags::WRITE))
         || selects(row);
     // A writable replica's own clients may have caused a command to fail.

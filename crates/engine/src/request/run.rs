@@ -451,7 +451,9 @@ pub(crate) fn run_for_client(
     let _watched = watch::may_take_long(call.row).then(|| watch::for_client(cx));
     let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
     let result = handler::run_data(cx.engine, cx.worker, cx.session, locked, call, reply);
-    result.unwrap_or_else(|error| {
+    // CF.INSERT leaves out an item that does not fit, but the primary has stored it.
+    let is_incomplete = token::was_denied() && cx.worker.is_replaying();
+    (if is_incomplete { Err(OVER_BUDGET) } else { result }).unwrap_or_else(|error| {
         fail(cx, call.row, &error);
         None
     })

@@ -160,6 +160,8 @@ pub struct PrimaryLink {
     pub was_writable: AtomicBool,
     view: Mutex<LinkView>,
     divergence: Mutex<Option<Divergence>>,
+    /// The bytes that a write has needed, if it has failed for lack of them; otherwise 0.
+    lacked: AtomicUsize,
 }
 
 impl PrimaryLink {
@@ -305,6 +307,16 @@ impl PrimaryLink {
         }
         *current = Some(divergence);
         true
+    }
+
+    /// Records that a write has failed, because there was no room for `bytes`.
+    pub(crate) fn note_lack(&self, bytes: usize) {
+        self.lacked.fetch_max(bytes.max(1), Ordering::Relaxed);
+    }
+
+    /// The bytes for lack of which a write has failed since the last call, if one has.
+    pub fn take_lack(&self) -> Option<usize> {
+        Some(self.lacked.swap(0, Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// Forgets the divergence, because the data is replaced or has become the primary's.

@@ -16,7 +16,9 @@
 //! cheaper than applying, so a burst of the primary's loops then costs no full synchronization.
 //!
 //! **At the limit of its memory** the replica neither applies nor reads, and only shows that it is alive. It goes
-//! on when there is room, or when the primary has given it up and a snapshot replaces its data.
+//! on when there is room, or when the primary has given it up and a snapshot replaces its data. If a write has
+//! failed for lack of memory, or the buffered stream is in the way, the stream has a gap. The replica then waits
+//! in the same way, and opens a new link once there is room.
 //!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end
 //! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
@@ -169,9 +171,11 @@ impl<'w> PrimaryConnection<'w> {
     /// Synchronizes the data, and applies the stream until the link fails.
     pub(super) fn run(mut self, data: OwnData<'_>) -> Result<Infallible, LinkError> {
         // The connection is listed as a client while it follows, and must leave the list on any error.
+        let OwnData { lineage, resumable, safety_copy } = data;
+        let data = OwnData { lineage, resumable: &mut *resumable, safety_copy };
         let ended = self.synchronize(data).and_then(|()| {
             self.context.engine.primary_link.show(self.version, |view| view.lacks_memory = false);
-            self.follow()
+            self.follow(resumable)
         });
         self.context.engine.clients.remove(self.info.id);
         ended
@@ -558,7 +562,7 @@ impl<'w> PrimaryConnection<'w> {
     }
 
     /// Applies the replication stream until the link ends.
-    fn follow(&mut self) -> Result<Infallible, LinkError> {
+    fn follow(&mut self, resumable: &mut bool) -> Result<Infallible, LinkError> {
         let context = self.context;
         let (_, db) = context.engine.log.begin_reader();
         let mut applier =
@@ -591,7 +595,7 @@ impl<'w> PrimaryConnection<'w> {
                 has_unapplied = true;
             }
             if has_unapplied && !self.is_paused() {
-                has_unapplied = self.apply(&mut applier)?;
+                has_unapplied = self.apply(&mut applier, resumable)?;
             }
             new_bytes = if has_unapplied { self.read_while_paused()? } else { self.read()? };
         }
@@ -625,9 +629,7 @@ impl<'w> PrimaryConnection<'w> {
         }
 
         if self.awaits_memory {
-            thread::sleep(ATTEND_INTERVAL);
-            self.link.note_input(self.now_ms());
-            return self.tick().map(|()| 0);
+            return self.pause_for_memory().map(|()| 0);
         }
 
         // `input` ends with the connection, so the buffered stream stays where it is.
@@ -642,7 +644,7 @@ impl<'w> PrimaryConnection<'w> {
     }
 
     /// Applies all complete commands in the input buffer. Returns true if a pause or a lack of memory has stopped one.
-    fn apply(&mut self, applier: &mut Applier) -> Result<bool, LinkError> {
+    fn apply(&mut self, applier: &mut Applier, resumable: &mut bool) -> Result<bool, LinkError> {
         let engine = self.context.engine;
         let now = self.context.services.clock.now();
 
@@ -659,8 +661,10 @@ impl<'w> PrimaryConnection<'w> {
             self.input.shrink_to(INPUT_CAPACITY);
         }
         self.held.set(self.input.capacity());
-        self.note_memory_wait(applier.memory_wait())?;
+        self.note_memory_wait(applier.memory_wait());
 
+        let lacked = engine.primary_link.take_lack();
+        *resumable &= lacked.is_none();
         if self.group_id.is_some() && group::with(engine, |machine| machine.is_diverged()) {
             let services = self.context.services;
             services.identity.store(engine, services.aof, 0)?;
@@ -674,6 +678,18 @@ impl<'w> PrimaryConnection<'w> {
         self.info.last_seen.store(now.steady_ms.second(), Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
 
+        // The room must exceed what the failed write has had. The buffered writes need about their own size
+        // as data, so dropping them alone makes no room either.
+        let has_stopped = self.awaits_memory && engine.primary_link.view().lacks_memory;
+        let buffered = self.buffer.as_ref().map_or(0, StreamBuffer::bytes) as usize;
+        if let Some(bytes) = lacked
+            .map(|bytes| bytes + bytes / 4)
+            .or((has_stopped && buffered > 0).then_some(2 * buffered))
+        {
+            self.await_room(bytes, applier)?;
+            return Err(LinkError::Gap);
+        }
+
         if applier.was_asked() {
             self.link.acknowledge(self.progress(), now.steady_ms, &mut self.out);
             self.send()?;
@@ -686,21 +702,38 @@ impl<'w> PrimaryConnection<'w> {
         if wanted <= self.input.capacity() {
             return true;
         }
-        let Some(_room) = applier.take_room(wanted) else { return false };
+        // The log gets a copy.
+        let Some(_room) = applier.take_room(2 * wanted) else { return false };
         self.input.reserve(wanted - self.input.len());
         true
     }
 
+    /// Drops the unapplied stream, and waits until `bytes` fit. A new link would replace the data by a snapshot
+    /// for which there is no room. A member does not wait, because its group may need it for a majority.
+    fn await_room(&mut self, bytes: usize, applier: &mut Applier) -> Result<(), LinkError> {
+        (self.buffer, self.input) = (None, Vec::new());
+        self.held.set(0);
+        while self.group_id.is_none() && applier.take_room(bytes).is_none() {
+            self.note_memory_wait(applier.memory_wait());
+            self.pause_for_memory()?;
+        }
+        Ok(())
+    }
+
+    /// Shows the primary that this replica is alive, although it does not read.
+    fn pause_for_memory(&mut self) -> Result<(), LinkError> {
+        thread::sleep(ATTEND_INTERVAL);
+        self.link.note_input(self.now_ms());
+        self.tick()
+    }
+
     /// Publishes and logs a wait for memory that has lasted, or its end.
-    fn note_memory_wait(&mut self, waited: Option<Duration>) -> Result<(), LinkError> {
+    fn note_memory_wait(&mut self, waited: Option<Duration>) {
         let was_waiting = std::mem::replace(&mut self.awaits_memory, waited.is_some());
         let primary_link = &self.context.engine.primary_link;
         let has_stopped = waited.is_some_and(|it| it >= room::WAIT_MAX);
-        if has_stopped && self.has_buffered_stream() {
-            return Err(LinkError::BufferInTheWay);
-        }
         if !was_waiting || primary_link.view().lacks_memory == has_stopped {
-            return Ok(());
+            return;
         }
 
         primary_link.show(self.version, |view| view.lacks_memory = has_stopped);
@@ -710,7 +743,6 @@ impl<'w> PrimaryConnection<'w> {
         } else {
             "This replica has memory again, and applies its primary's writes."
         });
-        Ok(())
     }
 }
 

@@ -16,8 +16,8 @@ pub(super) enum LinkError {
     Superseded,
     #[error("the primary sends neither data nor heartbeats")]
     Silent,
-    #[error("the buffered stream leaves no memory for its next write, so it is fetched again")]
-    BufferInTheWay,
+    #[error("writes were left out for lack of memory, so they are fetched again")]
+    Gap,
     #[error("a write of the group has failed on this node")]
     Diverged,
     #[error("this node's ID in its group has changed")]

@@ -26,6 +26,12 @@ pub(super) fn container(bytes: u64, options: &[&str]) -> Server {
     )
 }
 
+/// Resizes the container of a process.
+pub(super) fn set_limit(pid: u32, bytes: u64) {
+    let options = [format!("--pid={pid}"), format!("--rss={bytes}:")];
+    assert!(Command::new("prlimit").args(options).status().unwrap().success());
+}
+
 /// A full cache of 48 MB in its container. It never evicts the list `q`, which has 1 MB.
 /// A new thread or connection may cost it a few of its keys, which have 100 kB each.
 ///
@@ -205,9 +211,7 @@ fn a_raised_limit_counts_at_once() {
     let client = &mut server.client();
     assert!(client.line("SETRANGE large 80000000 x").error().is_some());
 
-    let pid = server.pid().to_string();
-    let raise = Command::new("prlimit").args(["--pid", &pid, "--rss=4294967296:"]).status();
-    assert!(raise.unwrap().success());
+    set_limit(server.pid(), 4096 * MB);
     assert_eq!(client.integer("SETRANGE large 80000000 x"), 80_000_001);
 }
 

@@ -297,6 +297,9 @@ pub(crate) fn run(
         // An enclosing transaction must learn of a refusal that the script has caught.
         token::note_denial();
     }
+    if token::was_denied() && cx.worker.is_replaying() {
+        replayed::note(cx, Some(row), false, &Stop::Budget.into());
+    }
     local.spare = state.is_small().then_some(state);
 
     if in_transaction {

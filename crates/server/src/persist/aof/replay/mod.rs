@@ -148,6 +148,9 @@ pub(super) fn replay<R: Read + Send>(
 
             let room = with_defragmentation(&destination, || destination.take(batch.bytes.len()))?;
             replay.run(&mut std::mem::take(&mut batch.bytes)).map_err(|refusal| {
+                if refusal.lacks_memory() {
+                    return TooLarge::at(engine, ledger::size()).into();
+                }
                 let offset = batch.offsets.get(refusal.at).copied().unwrap_or(batch.end);
                 ReplayError::Refused { refusal, offset }
             })?;
