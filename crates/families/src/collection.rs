@@ -13,6 +13,9 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::{Key, Reply};
 use ochre_types::packed::Entry;
 
+/// The bytes that a copied element takes beside its own: for its place in a table or a list, and its header in the log.
+pub(crate) const WORD_BYTES: usize = 48;
+
 /// The error for a key count that is not a positive integer.
 pub(crate) const NUMKEYS: ReplyError = ReplyError::fixed("ERR numkeys should be greater than 0");
 /// The error for a count that is not a positive integer.

@@ -45,15 +45,20 @@ pub fn dump_with_capacity(value: ValueRef<'_>, dialect: &Dialect, capacity: usiz
 }
 
 /// Encodes a DUMP payload of this dialect, without the TTLs of a hash's fields or a set's members.
-pub fn dump_without_subkey_ttls(value: ValueRef<'_>, dialect: &Dialect) -> Vec<u8> {
+/// Its buffer begins with room for `capacity` bytes.
+pub fn dump_without_subkey_ttls(
+    value: ValueRef<'_>,
+    dialect: &Dialect,
+    capacity: usize,
+) -> Vec<u8> {
     match value {
         ValueRef::Hash(hash) if hash.expiring() > 0 => {
-            seal(dialect, 0, |out| plain_hash(out, hash, dialect))
+            seal(dialect, capacity, |out| plain_hash(out, hash, dialect))
         }
         ValueRef::Set(set) if set.ttls().is_some() => {
-            seal(dialect, 0, |out| plain_set(out, set, dialect))
+            seal(dialect, capacity, |out| plain_set(out, set, dialect))
         }
-        _ => dump(value, dialect),
+        _ => dump_with_capacity(value, dialect, capacity),
     }
 }
 

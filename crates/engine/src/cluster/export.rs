@@ -12,24 +12,29 @@
 //! Invariant: the target's copy of a followed key, plus the log from the key's offset, equals the
 //! key here.
 //!
-//! Failure: a flush, or a gap in the log while a key is followed.
+//! Memory: one copy of a large value or command, for which keys may be evicted.
+//!
+//! Failure: a flush, a gap in the log while a key is followed, or no room for that copy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ochre_base::clock::Now;
+use ochre_base::ledger::{self, Claim, Held, Room, holder};
+use ochre_base::memory::Working;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::stretch;
 use ochre_command::Key;
 use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
-use ochre_families::dump::{rebuild, value_ref};
+use ochre_families::dump::{payload_capacity, rebuild, value_ref};
 use ochre_keyspace::db::{Db, Stored, TextBuffer};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
-use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
-use ochre_resp::push_command;
+use ochre_resp::request::Args;
+use ochre_resp::{Limits, Parsed, Parser};
+use ochre_types::value::Value;
 
 use crate::actions::history;
 use crate::cluster::moves::FLUSHED;
@@ -37,6 +42,8 @@ use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
 use crate::request::execution::Execution;
+use crate::request::room::{self, Shortage};
+use crate::state::outgoing::Outgoing;
 use crate::state::slot_migration::Move;
 use crate::worker::{Caller, Worker};
 
@@ -57,6 +64,8 @@ pub enum SourceError {
     LogLost,
     /// A command in the replication log exceeds the limits of the parser.
     CommandTooLarge,
+    /// There is no room for the copy of a value or a command.
+    NoMemory,
 }
 
 impl std::fmt::Display for SourceError {
@@ -65,6 +74,7 @@ impl std::fmt::Display for SourceError {
             Self::Flushed => FLUSHED,
             Self::LogLost => "The replication log was reset",
             Self::CommandTooLarge => "A logged command is too large",
+            Self::NoMemory => "The source has not enough memory for the copy of a large value",
         })
     }
 }
@@ -74,22 +84,60 @@ impl std::error::Error for SourceError {}
 /// A key with its database.
 type Name = (DbIndex, Box<[u8]>);
 
+/// The next commands for the target.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The encoded commands.
+    pub commands: Outgoing<'static>,
+    _held: Held<holder::Snapshot>,
+}
+
+/// A key that is sent alone, after the room for its payload has been taken.
+struct LargeKey {
+    name: Name,
+    capacity: usize,
+    /// The value can be sent once, and then updated by its logged commands. That is false for one that is linked
+    /// to other keys, because a command on one such key changes the others.
+    can_follow: bool,
+}
+
+impl LargeKey {
+    fn of(db: DbIndex, name: &[u8], stored: &Stored<'_>) -> Option<Self> {
+        let Stored::Object(value) = stored else { return None };
+        (value.original_bytes() > LARGE).then(|| Self {
+            name: (db, name.into()),
+            capacity: payload_capacity(stored),
+            can_follow: !matches!(value, Value::Module(it) if !it.companions().is_empty()),
+        })
+    }
+}
+
 /// A buffer of encoded commands for the migration target.
 #[derive(Debug, Default)]
 struct Stream {
-    bytes: Vec<u8>,
-    /// The database that the target has selected after `bytes`.
+    commands: Outgoing<'static>,
+    /// The database that the target has selected after `commands`.
     selected: Option<DbIndex>,
     /// The keys that were sent with a blessing.
     blessed: BTreeSet<(DbIndex, Vec<u8>)>,
 }
 
 impl Stream {
-    fn push(&mut self, db: DbIndex, command: &[&[u8]]) {
+    /// The commands, after any SELECT that `db` needs.
+    fn of(&mut self, db: DbIndex) -> &mut Outgoing<'static> {
         if self.selected.replace(db) != Some(db) {
-            push_command(&mut self.bytes, &["SELECT", &db.to_string()]);
+            self.commands.copy(&[b"SELECT", db.to_string().as_bytes()]);
         }
-        push_command(&mut self.bytes, command);
+        &mut self.commands
+    }
+
+    fn push(&mut self, db: DbIndex, command: &[&[u8]]) {
+        self.of(db).copy(command);
+    }
+
+    fn take(&mut self) -> Batch {
+        let commands = std::mem::take(&mut self.commands);
+        Batch { _held: Held::new(commands.allocated()), commands }
     }
 
     /// Appends the commands that make the target's key equal to the one in `db`.
@@ -97,20 +145,26 @@ impl Stream {
         let Some(slot) = db.find(key) else { return self.push(index, &[b"DEL", key.name]) };
         let entry = db.entry(slot);
         let mut buffer = TextBuffer::default();
-        let value = value_ref(&db.stored(&entry), &mut buffer);
+        let stored = db.stored(&entry);
+        let value = value_ref(&stored, &mut buffer);
 
         // RESTORE would keep a blessing that an earlier version of the key had.
         if self.blessed.remove(&(index, key.name.into())) {
             self.push(index, &[b"DEL", key.name]);
         }
-        for words in rebuild(key.name, value, entry.expiry, env) {
-            self.push(index, &Vec::from_iter(words.iter().map(Vec::as_slice)));
+        for words in rebuild(key.name, value, entry.expiry, env, payload_capacity(&stored)) {
+            self.of(index).push(words.into_iter().map(Into::into).collect());
         }
         if entry.is_blessed() {
             self.push(index, &ochre_families::bless::command(key.name));
             self.blessed.insert((index, key.name.into()));
         }
     }
+}
+
+/// Takes the room for the copy of a logged command.
+fn take_room(bytes: usize) -> Result<Room, SourceError> {
+    ledger::take_with(room::EXPORT, bytes).map_err(|_| SourceError::NoMemory)
 }
 
 /// A pinned position in the replication log.
@@ -138,36 +192,49 @@ impl LogReader {
     }
 
     /// Visits each command up to the current end of the log, with its database and end offset.
-    fn read(&mut self, mut visit: impl FnMut(DbIndex, u64, &[&[u8]])) -> Result<(), SourceError> {
+    fn read(
+        &mut self,
+        mut visit: impl FnMut(DbIndex, u64, &[&[u8]]) -> Result<(), SourceError>,
+    ) -> Result<(), SourceError> {
         let log = &self.engine.log;
         let end = log.end();
         let mut copied = self.offset;
-        let mut parser = ReplyParser::new(ReplyLimits::default());
-        let mut input = Vec::new();
+        let limits = Limits { max_bulk_len: u32::MAX.into(), authenticated: true };
+        let (mut parser, mut args, mut input) = (Parser::new(), Args::new(), Vec::new());
 
         while copied < end && self.engine.history.epoch() == self.epoch {
             let most = (end - copied).min(BATCH_BYTES as u64) as usize;
             copied = log.read(copied, most, &mut input).map_err(|_| SourceError::LogLost)?;
 
             let mut parsed = 0;
-            loop {
-                let (length, command) =
-                    parser.next(&input[parsed..]).map_err(|_| SourceError::CommandTooLarge)?;
-                parsed += length;
-                let Some(command) = command else { break };
-
-                let args = command.items().unwrap_or_default().iter().filter_map(Value::bytes);
-                match &args.collect::<Vec<_>>()[..] {
+            let wanted = loop {
+                let consumed = match parser.next(&mut input[parsed..], &limits, &mut args) {
+                    Parsed::Complete { consumed } => consumed,
+                    Parsed::Incomplete { wanted } => break wanted,
+                    Parsed::Skipped { .. } | Parsed::Error(_) => {
+                        return Err(SourceError::CommandTooLarge);
+                    }
+                };
+                let command = Vec::from_iter(args.iter().map(|arg| arg.of(&input[parsed..])));
+                parsed += consumed;
+                match &command[..] {
                     [b"SELECT", db] => {
                         self.db = parse_i64(db).ok_or(SourceError::LogLost)? as DbIndex;
                     }
-                    args => visit(self.db, self.offset + parsed as u64, args),
+                    command => visit(self.db, self.offset + parsed as u64, command)?,
                 }
-            }
+            };
 
             input.drain(..parsed);
             self.offset += parsed as u64;
             log.pin(self.pin, self.offset);
+
+            if wanted.max(input.len()) + BATCH_BYTES > input.capacity() {
+                // A command of many arguments tells its size only bit by bit.
+                let size = wanted.max(input.len() + input.len() / 4) + BATCH_BYTES;
+                let _room = take_room(size)?;
+                input.reserve_exact(size - input.len());
+            }
         }
 
         if self.engine.history.epoch() == self.epoch { Ok(()) } else { Err(SourceError::LogLost) }
@@ -199,6 +266,8 @@ pub struct Exporter {
     /// The replication log reader, created when the first large key is sent.
     reader: Option<LogReader>,
     out: Stream,
+    /// The wait for the room of a large key.
+    claim: Option<Claim>,
     /// Keys in the last batch.
     pub batch_keys: usize,
 }
@@ -218,25 +287,37 @@ impl Exporter {
             stale: Vec::new(),
             reader: None,
             out: Stream::default(),
+            claim: None,
             batch_keys: 0,
         }
     }
 
     /// Returns the commands for the next batch of queued keys; `None` if the queue is empty, or if
-    /// the server stops.
-    pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
+    /// the server stops. The batch has no key while a large one waits for memory.
+    pub fn next(&mut self, now: Now) -> Result<Option<Batch>, SourceError> {
         while self.names.is_empty() {
-            let slot = self.slots.pop_front()?;
+            let Some(slot) = self.slots.pop_front() else { return Ok(None) };
             self.queue_slot(slot);
         }
         self.worker.begin_iteration(self.engine, now);
         let queued = self.names.len();
-        if let Some((db, name)) = self.push_small_keys()? {
-            self.push_large_key(db, name)?;
+        let Some(large) = self.push_small_keys() else { return Ok(None) };
+        self.worker.runner.leave();
+
+        let bytes = large.as_ref().map_or(0, |large| large.capacity);
+        let room = room::for_export(self.engine, &mut self.worker, &mut self.claim, bytes);
+        let _not_data = Working::begin();
+        match (large, &room) {
+            (None, _) => {}
+            (Some(large), Ok(_)) => {
+                let Some(()) = self.push_large_key(large) else { return Ok(None) };
+            }
+            (Some(large), Err(Shortage::Wait)) => self.names.push_front(large.name),
+            (Some(_), Err(Shortage::Refused)) => return Err(SourceError::NoMemory),
         }
         self.batch_keys = queued.saturating_sub(self.names.len());
         self.worker.runner.leave();
-        Some(std::mem::take(&mut self.out.bytes))
+        Ok(Some(self.out.take()))
     }
 
     fn queue_slot(&mut self, slot: u16) {
@@ -264,15 +345,16 @@ impl Exporter {
     }
 
     /// Returns the newly logged commands on large keys that were already sent.
-    pub fn logged(&mut self) -> Result<Vec<u8>, SourceError> {
+    pub fn logged(&mut self) -> Result<Batch, SourceError> {
         let Self { engine, stale, followed, reader: Some(reader), out, .. } = self else {
-            return Ok(Vec::new());
+            return Ok(Batch::default());
         };
 
+        let _not_data = Working::begin();
         let mut places = Vec::new();
         reader.read(|db, end, args| {
             let row = engine.registry.resolve(args).filter(|row| row.spec.accepts(args.len()));
-            let Some(row) = row else { return };
+            let Some(row) = row else { return Ok(()) };
 
             places.clear();
             each_key(&row.spec, args, |at, flags| {
@@ -289,12 +371,14 @@ impl Exporter {
                     let changed = sent.extract_if(.., |_, offset| end > *offset);
                     stale.extend(changed.map(|(db, _)| (db, name.into())));
                 } else if sent.get(&db).is_some_and(|offset| end > *offset) {
+                    let _room = take_room(args.iter().map(|arg| arg.len()).sum())?;
                     out.push(db, args);
                 }
             }
+            Ok(())
         })?;
 
-        Ok(std::mem::take(&mut out.bytes))
+        Ok(out.take())
     }
 
     /// Queues the keys whose commands [`Exporter::logged`] could not forward.
@@ -302,9 +386,9 @@ impl Exporter {
         self.names.extend(self.stale.drain(..));
     }
 
-    /// Serializes a batch of queued keys. Stops at a large key, and returns its name. The outer
+    /// Serializes a batch of queued keys. Stops at a large key, and returns it. The outer
     /// `None` means that the server stops.
-    fn push_small_keys(&mut self) -> Option<Option<Name>> {
+    fn push_small_keys(&mut self) -> Option<Option<LargeKey>> {
         let Self { engine, worker, names, followed, out, .. } = self;
         let batch = names.iter().take(BATCH_KEYS);
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
@@ -312,7 +396,7 @@ impl Exporter {
         worker.work.writes = false;
 
         let mut done = 0;
-        let mut is_large = false;
+        let mut large = None;
         worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             // Compression would multiply the time under the locks.
             let env = Env { compress: false, ..*data.env };
@@ -322,8 +406,8 @@ impl Exporter {
                     // An expired key is sent, too. Its deletion follows as a change.
                     let table = data.db_of(*key);
                     let stored = table.find(*key).map(|at| table.stored(&table.entry(at)));
-                    is_large = matches!(stored, Some(Stored::Object(value)) if can_follow(value));
-                    if is_large || out.bytes.len() >= BATCH_BYTES {
+                    large = stored.and_then(|stored| LargeKey::of(*db, name, &stored));
+                    if large.is_some() || out.commands.allocated() >= BATCH_BYTES {
                         break;
                     }
                     out.push_key(*db, data.db_of(*key), *key, &env);
@@ -335,15 +419,18 @@ impl Exporter {
         commit(engine, worker, &mut locked, 0);
         drop(locked);
 
-        names.drain(..done);
-        Some(if is_large { names.pop_front() } else { None })
+        names.drain(..done + usize::from(large.is_some()));
+        Some(large)
     }
 
-    /// Serializes a large key, and forwards its logged commands from then on.
-    fn push_large_key(&mut self, db: DbIndex, name: Box<[u8]>) -> Option<()> {
+    /// Serializes a large key, and forwards its logged commands from then on if it can.
+    fn push_large_key(&mut self, large: LargeKey) -> Option<()> {
+        let LargeKey { name: (db, name), can_follow, .. } = large;
         let Self { engine, worker, out, .. } = self;
         let key = Key::new(&name);
-        self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
+        if can_follow {
+            self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
+        }
         let mut execution = Execution::without_client(admit::blocking(
             engine,
             worker,
@@ -352,14 +439,18 @@ impl Exporter {
         )?);
         // The key is locked, so its value has exactly the commands before this offset.
         let offset = engine.log.end();
-        // While the key is detached, only its own clients wait.
-        execution.detach(engine, worker, &[key], false, None);
+        if can_follow {
+            // While the key is detached, only its own clients wait.
+            execution.detach(engine, worker, &[key], false, None);
+        }
         worker.with_data(engine, &mut execution.locked, Caller::server(db), |data| {
             out.push_key(db, data.db_of(key), key, data.env);
         });
         execution.attach(engine, worker);
         drop(execution);
-        self.followed.entry(name).or_default().insert(db, offset);
+        if can_follow {
+            self.followed.entry(name).or_default().insert(db, offset);
+        }
         Some(())
     }
 }
@@ -371,11 +462,4 @@ impl Drop for Exporter {
             shards.visit(id as u16, |shard| shard.end_export(|slot| self.job.has(slot)));
         }
     }
-}
-
-/// Whether a value can be sent once and then updated by forwarding its logged commands. False for a
-/// value linked to other keys, because a command on one such key changes the others.
-fn can_follow(value: &ochre_types::value::Value) -> bool {
-    use ochre_types::value::Value::Module;
-    value.original_bytes() > LARGE && !matches!(value, Module(it) if !it.companions().is_empty())
 }

@@ -72,7 +72,7 @@ pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
 /// Aborts an import, and tells the source the reason. The caller closes the connection afterwards.
 pub(crate) fn refuse(cx: &mut Context<'_>, import: &Move, why: &str) {
     abort(cx.engine, import, why, cx.worker.now.steady_ms.second());
-    cx.reply().error(format!("ERR {why}"));
+    cx.reply().error(format!("ERR {}", why.strip_prefix("ERR ").unwrap_or(why)));
     cx.session.close_after_reply = true;
 }
 

@@ -35,6 +35,9 @@ const ORDINARY_INPUT: usize = 64 << 10;
 /// The commands that keep memory after their end.
 const ADDS: Flags = Flags::DENYOOM.union(Flags::KEEPS_MEMORY);
 
+/// The priority of a slot's move, which must work on a full node because it is the way to relieve one.
+pub(crate) const EXPORT: Priority = Priority::High;
+
 const AT_LIMIT: ReplyError = ReplyError::fixed(
     "OOM command not allowed when the memory of the container or the machine is full.",
 );
@@ -90,6 +93,17 @@ pub(crate) fn for_stream(
         make_room,
     )
     .ok()
+}
+
+/// Takes the room for the copy of a value that moves to another node. The worker is outside the gate.
+pub(crate) fn for_export(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    claim: &mut Option<Claim>,
+    bytes: usize,
+) -> Result<Room, Shortage> {
+    let want = Want { bytes, ..Want::default() };
+    take(EXPORT, engine, worker, claim, want, make_room_between_commands)
 }
 
 type Evict = fn(&'static Engine, &mut Worker, usize) -> Result<eviction::Room, Refusal>;

@@ -1,7 +1,6 @@
 //! One round of MIGRATE: a batch of serialized keys. An event loop hands it to the thread that
 //! talks to the target, and gets it back with the replies.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +9,10 @@ use ochre_base::ledger::{Held, holder};
 use ochre_base::recipient::Recipient;
 use ochre_families::dump::Form;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
-use ochre_resp::{Protocol, Reply};
+use ochre_resp::{Protocol, push_command};
 
 use crate::state::migrations::KeyPause;
-
-/// The bytes from which a payload is sent from its own buffer.
-const LARGE_PAYLOAD: usize = 64 << 10;
+use crate::state::outgoing::Outgoing;
 
 /// Credentials for the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,34 +131,18 @@ pub struct Item {
 }
 
 impl Item {
-    /// Appends the command for the target. A large payload ends `out`, and goes to `parts` without a copy.
-    fn write<'a>(&'a self, out: &mut Vec<u8>, parts: &mut Vec<Cow<'a, [u8]>>) {
-        let Some(put) = &self.put else {
-            return write_command(out, &[b"DEL", &self.name]);
-        };
-        let mut reply = Reply::new(out, Protocol::Resp2);
-        reply.array(if put.replace { 5 } else { 4 });
-        reply.bulk(if put.asks { "RESTORE-ASKING" } else { "RESTORE" });
-        reply.bulk(&self.name);
-        reply.bulk(put.ttl_ms.to_string());
-
-        if put.payload.len() < LARGE_PAYLOAD {
-            reply.bulk(&put.payload);
-        } else {
-            out.extend_from_slice(format!("${}\r\n", put.payload.len()).as_bytes());
-            parts.extend([std::mem::replace(out, b"\r\n".to_vec()).into(), (&put.payload).into()]);
-        }
-        if put.replace {
-            Reply::new(out, Protocol::Resp2).bulk("REPLACE");
-        }
-    }
-}
-
-fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
-    let mut reply = Reply::new(out, Protocol::Resp2);
-    reply.array(words.len());
-    for word in words {
-        reply.bulk(word);
+    /// Appends the command for the target.
+    fn write<'a>(&'a self, out: &mut Outgoing<'a>) {
+        let Some(put) = &self.put else { return out.copy(&[b"DEL", &self.name]) };
+        let command = if put.asks { "RESTORE-ASKING" } else { "RESTORE" };
+        let mut words = vec![
+            command.as_bytes().into(),
+            self.name[..].into(),
+            put.ttl_ms.to_string().into_bytes().into(),
+            put.payload[..].into(),
+        ];
+        words.extend(put.replace.then_some(b"REPLACE".into()));
+        out.push(words);
     }
 }
 
@@ -211,26 +192,22 @@ impl Round {
         let mut count = 0;
         if let Some(who) = &self.target.login {
             match &who.user {
-                Some(user) => write_command(&mut out, &[b"AUTH", user, &who.password]),
-                None => write_command(&mut out, &[b"AUTH", &who.password]),
+                Some(user) => push_command(&mut out, &[&b"AUTH"[..], user, &who.password]),
+                None => push_command(&mut out, &[&b"AUTH"[..], &who.password]),
             }
             count += 1;
         }
         if select {
-            write_command(&mut out, &[b"SELECT", self.target.db.to_string().as_bytes()]);
+            push_command(&mut out, &["SELECT", &self.target.db.to_string()]);
             count += 1;
         }
         (out, count)
     }
 
-    /// Encodes the commands that transfer this round's keys, in parts.
-    pub fn commands(&self) -> Vec<Cow<'_, [u8]>> {
-        let mut parts = Vec::new();
-        let mut out = Vec::new();
-        for item in &self.items {
-            item.write(&mut out, &mut parts);
-        }
-        parts.push(out.into());
-        parts
+    /// Encodes the commands that transfer this round's keys.
+    pub fn commands(&self) -> Outgoing<'_> {
+        let mut out = Outgoing::default();
+        self.items.iter().for_each(|item| item.write(&mut out));
+        out
     }
 }

@@ -21,6 +21,7 @@ pub mod migrate_round;
 pub mod migrations;
 pub mod move_gate;
 pub mod multi;
+pub mod outgoing;
 pub mod own_keys;
 pub mod pause;
 pub mod prefix_walk;

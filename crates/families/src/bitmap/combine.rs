@@ -105,6 +105,7 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
         matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);
     if !is_old || ctx.name() != "bitop" {
         if len > 0 {
+            token::reserve(if ctx.data.env.log.is_on() { len } else { 0 })?;
             ctx.data.effect([b"SET", target.name, &result].iter());
         } else if ctx.data.find(target).is_some() {
             ctx.data.effect([b"DEL", target.name].iter());

@@ -24,6 +24,7 @@ use ochre_rdb::dump::{RestoreError, dump_without_subkey_ttls};
 use ochre_rdb::{Content, Dialect, Family, LoadError, LoadedValue, ValueRef};
 use ochre_types::value::Value;
 
+use crate::collection::WORD_BYTES;
 use crate::subkey::Holder;
 
 const BUSY_KEY: ReplyError = ReplyError::fixed("BUSYKEY Target key name already exists.");
@@ -173,14 +174,15 @@ fn oldest(env: &Env<'_>) -> Dialect {
 /// The commands that recreate this key on another server, whether Redis or Valkey.
 ///
 /// No payload with field TTLs is read by both families, so HPEXPIREAT follows the RESTORE. So do
-/// SPEXPIREAT and a stream's deduplication state.
+/// SPEXPIREAT and a stream's deduplication state. `capacity` is the payload's size if that is known, or else 0.
 pub fn rebuild(
     name: &[u8],
     value: ValueRef<'_>,
     expiry: Option<UnixTime>,
     env: &Env<'_>,
+    capacity: usize,
 ) -> Vec<Vec<Vec<u8>>> {
-    let payload = dump_without_subkey_ttls(value, &oldest(env).compress(env.compress));
+    let payload = dump_without_subkey_ttls(value, &oldest(env).compress(env.compress), capacity);
     let until = expiry.map_or(0, UnixTime::as_millis).to_string().into_bytes();
     let replace = b"REPLACE".to_vec();
     let absolute = b"ABSTTL".to_vec();
@@ -206,6 +208,13 @@ pub fn rebuild(
         commands.extend(crate::stream::effects::idempotence(name, seen));
     }
     commands
+}
+
+/// Asks for the memory to log the commands of [`rebuild`], whose payload has about `capacity` bytes.
+pub(crate) fn reserve_rebuild(value: ValueRef<'_>, capacity: usize) -> Result {
+    let subkeys = value.expiring_subkeys().into_iter().flat_map(|subkeys| subkeys.iter(0));
+    let names: usize = subkeys.map(|subkey| subkey.name.len() + WORD_BYTES).sum();
+    Ok(token::reserve(2 * (capacity + names))?)
 }
 
 /// Converts a loaded value for storing. `text` backs a short string.
@@ -308,8 +317,20 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     }
 
     let payload = ctx.args[3];
-    let value = load_payload(payload, ctx.data.env)?;
+    let env = ctx.data.env;
+    let before = token::spent();
+    let value = load_payload(payload, env)?;
     token::check()?;
+
+    // A relative TTL would restart at replay, and UNWRITTEN is valid only in a recovery.
+    let is_replayable = (ttl == 0 || given.absolute) && !given.unwritten;
+    let is_rebuilt = env.log.is_on() && !(is_replayable && is_portable(payload, &value, env));
+    let decoded = if env.compress { 0 } else { token::spent().saturating_sub(before) };
+    // The margin keeps a slightly longer payload from doubling its buffer.
+    let capacity = payload.len().max(decoded) / 8 * 9;
+    if is_rebuilt {
+        reserve_rebuild(loaded_ref(&value), capacity)?;
+    }
 
     let expiry = match (ttl, given.absolute) {
         (0, _) => None,
@@ -326,10 +347,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
 
-    // A relative TTL would restart at replay, and UNWRITTEN is valid only in a recovery.
-    let is_replayable = (ttl == 0 || given.absolute) && !given.unwritten;
-    if ctx.data.env.log.is_on() && !(is_replayable && is_portable(payload, &value, ctx.data.env)) {
-        log(ctx, &value, expiry, given);
+    if is_rebuilt {
+        log(ctx, rebuild(key.name, loaded_ref(&value), expiry, env, capacity), given);
     }
 
     let mut text = Vec::new();
@@ -404,14 +423,16 @@ fn is_portable(payload: &[u8], value: &LoadedValue, env: &Env<'_>) -> bool {
         && !env.server.skips_checksums()
 }
 
-/// Logs the restored value, with the command's IDLETIME or FREQ.
-fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<UnixTime>, given: Options) {
-    let value = match value {
+fn loaded_ref(value: &LoadedValue) -> ValueRef<'_> {
+    match value {
         LoadedValue::Text(text) => ValueRef::Text(text),
         LoadedValue::Int(n) => ValueRef::Int(*n),
         LoadedValue::Whole(value) => value.into(),
-    };
-    let mut commands = rebuild(ctx.args[1], value, expiry, ctx.data.env);
+    }
+}
+
+/// Logs the commands that rebuild the restored value, with the command's IDLETIME or FREQ.
+fn log(ctx: &mut Ctx<'_>, mut commands: Vec<Vec<Vec<u8>>>, given: Options) {
     for (word, number) in [("IDLETIME", given.idle_s), ("FREQ", given.frequency.map(u64::from))] {
         if let Some(number) = number {
             commands[0].extend([word.into(), number.to_string().into_bytes()]);

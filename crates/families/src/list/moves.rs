@@ -223,7 +223,8 @@ pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> 
     let copy_bytes = bytes_at_end(list, several.from, count);
     // A target of the wrong type must fail before the source changes, and so must a lack of memory.
     ctx.data.peek(target).map(list_view).transpose()?;
-    token::reserve(copy_bytes)?;
+    let copies = if ctx.data.env.log.is_on() { 2 } else { 1 };
+    token::reserve(copies * (copy_bytes + count * collection::WORD_BYTES))?;
 
     let block = move_block(ctx, source, target, several, count)?;
     ctx.reply.array(block.len());

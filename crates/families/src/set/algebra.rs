@@ -37,6 +37,7 @@ use ochre_types::value::Value;
 use smallvec::SmallVec;
 
 use super::{READS, set_view};
+use crate::collection::WORD_BYTES;
 use crate::collection::{self, write_entry};
 use crate::subkey::as_field_time;
 use crate::{dump, estimate};
@@ -172,20 +173,45 @@ impl Operation {
         }
     }
 
-    /// Calls `emit` with each member of the result, once.
-    fn run(self, sets: &Sources<'_>, limits: &Limits, mut emit: impl FnMut(Entry<'_>)) {
+    /// Calls `emit` with each member of the result, once, until it returns `Break`.
+    fn run(
+        self,
+        sets: &Sources<'_>,
+        limits: &Limits,
+        emit: impl FnMut(Entry<'_>) -> ControlFlow<()>,
+    ) -> Result {
         match self {
-            Self::Intersection => intersect(sets, |entry| {
-                emit(entry);
-                ControlFlow::Continue(())
-            }),
-            Self::Union => union(sets, limits).view().iter().for_each(emit),
-            Self::Difference => subtract(sets, |entry| {
-                emit(entry);
-                ControlFlow::Continue(())
-            }),
+            Self::Intersection => intersect(sets, emit),
+            Self::Union => {
+                // Nothing follows, so an early break needs no handling.
+                let _ = union(sets, limits)?.view().iter().try_for_each(emit);
+            }
+            Self::Difference => subtract(sets, emit)?,
         }
+        Ok(())
     }
+
+    /// Builds the result as a new set.
+    fn collect(self, sets: &Sources<'_>, limits: &Limits) -> Result<Set> {
+        if self == Self::Union {
+            return union(sets, limits);
+        }
+        let mut result = Set::new();
+        let mut added = Ok(());
+        self.run(sets, limits, |entry| {
+            added = add(&mut result, limits, entry);
+            if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        added.map(|()| result)
+    }
+}
+
+/// Adds a member to a new set, within the command's budget.
+#[inline]
+fn add(set: &mut Set, limits: &Limits, entry: Entry<'_>) -> Result {
+    token::reserve(if let Entry::Str(bytes) = entry { bytes.len() } else { 0 })?;
+    set.add_entry(limits, entry);
+    Ok(())
 }
 
 /// The sets under `names`. Looks all up before it borrows any, since a lookup may delete an expired
@@ -225,20 +251,20 @@ fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlF
 }
 
 /// Builds the union as a new set.
-fn union(sets: &Sources<'_>, limits: &Limits) -> Set {
+fn union(sets: &Sources<'_>, limits: &Limits) -> Result<Set> {
     let mut all = Set::new();
     for set in sets.iter().flatten() {
         for entry in members(*set) {
-            all.add_entry(limits, entry);
+            add(&mut all, limits, entry)?;
         }
     }
-    all
+    Ok(all)
 }
 
 /// Calls `emit` for each member of the difference, until it returns `Break`.
-fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<()>) {
+fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<()>) -> Result {
     let Some((Some(first), others)) = sets.split_first() else {
-        return;
+        return Ok(());
     };
 
     let mut others: SmallVec<SetRef<'_>, 8> = others.iter().copied().flatten().collect();
@@ -250,23 +276,27 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
         others.sort_by_cached_key(|set| std::cmp::Reverse(set.len()));
         for entry in first.iter().take_while(|_| token::should_continue(sets.len())) {
             if !others.iter().any(|set| set.contains_entry(entry)) && emit(entry).is_break() {
-                return;
+                return Ok(());
             }
         }
-        return;
+        return Ok(());
     }
 
+    if let SetRef::Table(table) = first {
+        token::reserve(table.heap_bytes())?;
+    }
     let mut rest = first.duplicate();
     for set in &others {
         for entry in members(*set) {
             rest.remove_entry(entry);
         }
         if rest.is_empty() {
-            return;
+            return Ok(());
         }
     }
     // Nothing follows, so an early break needs no handling.
     let _ = rest.view().iter().try_for_each(emit);
+    Ok(())
 }
 
 fn sinter(ctx: &mut Ctx<'_>) -> Result {
@@ -290,7 +320,8 @@ fn answer(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     operation.run(&sets, limits, |entry| {
         write_entry(reply, entry);
         count += 1;
-    });
+        ControlFlow::Continue(())
+    })?;
     reply.finish_set(mark, count);
     Ok(())
 }
@@ -311,24 +342,18 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     let limits = ctx.data.env.limits;
     let target = ctx.key(1);
     let sets = sources(&mut ctx.data, &ctx.args[2..])?;
-    let mut result = if operation == Operation::Union {
-        union(&sets, limits)
-    } else {
-        let mut result = Set::new();
-        operation.run(&sets, limits, |entry| {
-            result.add_entry(limits, entry);
-        });
-        result
-    };
+    let mut result = operation.collect(&sets, limits)?;
     let has_ttls = sets.iter().flatten().any(|set| set.ttls().is_some());
     if has_ttls {
+        // The members are listed, and then move to a hash.
+        token::reserve(2 * (result.heap_bytes() + result.len() * WORD_BYTES))?;
         operation.copy_ttls(&sets, limits, &mut result);
     }
     drop(sets);
     token::check()?;
 
     if has_ttls && ctx.data.env.log.is_on() {
-        log_result(&mut ctx.data, target, &result);
+        log_result(&mut ctx.data, target, &result)?;
     }
     let len = result.len();
     if len > 0 {
@@ -344,14 +369,17 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
 }
 
 /// Logs the result instead of the command.
-fn log_result(data: &mut Data<'_>, target: Key<'_>, result: &Set) {
+fn log_result(data: &mut Data<'_>, target: Key<'_>, result: &Set) -> Result {
     if !result.is_empty() {
-        for words in dump::rebuild(target.name, ValueRef::Set(result.view()), None, data.env) {
+        let (value, capacity) = (ValueRef::Set(result.view()), result.heap_bytes());
+        dump::reserve_rebuild(value, capacity)?;
+        for words in dump::rebuild(target.name, value, None, data.env, capacity) {
             data.effect(words.iter());
         }
     } else if data.find(target).is_some() {
         data.effect([b"DEL", target.name].iter());
     }
+    Ok(())
 }
 
 /// The arguments of SINTERCARD, SUNIONCARD or SDIFFCARD.
@@ -408,7 +436,7 @@ fn sdiffcard(ctx: &mut Ctx<'_>) -> Result {
     let counted = Counted::parse(ctx.args, false)?;
     let sets = sources(&mut ctx.data, counted.names)?;
     let mut count = 0;
-    subtract(&sets, |_| counted.count(&mut count));
+    subtract(&sets, |_| counted.count(&mut count))?;
     ctx.reply.integer(count as i64);
     Ok(())
 }

@@ -3,11 +3,11 @@
 //! SPOP is logged as batches of SREM, or as DEL if it removes all members.
 
 use ochre_base::rng::Rng;
-use ochre_command::Ctx;
 use ochre_command::args;
 use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeySpec};
+use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::Stored;
 use smallvec::SmallVec;
 
@@ -41,6 +41,8 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 /// Maximum members per logged SREM, which keeps the command acceptable to Redis and Valkey.
 const LOGGED_MEMBERS_MAX: usize = 1024;
+/// The bytes after which a logged SREM ends, so that the members need no further copy.
+const LOGGED_BYTES_MAX: usize = 256 << 10;
 
 fn spop(ctx: &mut Ctx<'_>) -> Result {
     let count = match ctx.args.len() {
@@ -112,15 +114,28 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
         return Ok(());
     }
 
+    ctx.reply.set(count);
+    ctx.data.no_effect();
+    let mut left = count;
+    while left > 0 {
+        left -= pop_portion(ctx, key, left.min(LOGGED_MEMBERS_MAX))?;
+    }
+    ctx.data.changed_by(count, key, Class::Set, "spop");
+    Ok(())
+}
+
+/// Pops up to `most` members, which the set must have, and logs them in one command. Returns their number.
+fn pop_portion(ctx: &mut Ctx<'_>, key: Key<'_>, most: usize) -> Result<usize> {
     let logs = ctx.data.env.log.is_on();
     let reply = &mut ctx.reply;
     // The concatenated members and their end offsets.
     let mut bytes = Vec::new();
     let mut ends = Vec::new();
-    reply.set(count);
+    let mut popped = 0;
     ctx.data.edit(key, None, |value, _, work| {
         let set = set_mut(value)?;
-        for _ in 0..count {
+        while popped < most && bytes.len() < LOGGED_BYTES_MAX {
+            popped += 1;
             set.pop(
                 || work.rng.next_u64(),
                 |entry| {
@@ -134,18 +149,12 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
         }
         Ok(())
     })?;
-    ctx.data.changed_by(count, key, Class::Set, "spop");
-    ctx.data.no_effect();
+
+    let mut effect: Vec<&[u8]> = vec![b"SREM", key.name];
     let mut start = 0;
-    for portion in ends.chunks(LOGGED_MEMBERS_MAX) {
-        let mut effect: Vec<&[u8]> = vec![b"SREM", key.name];
-        for &end in portion {
-            effect.push(&bytes[start..end]);
-            start = end;
-        }
-        ctx.data.effect(effect.iter());
-    }
-    Ok(())
+    effect.extend(ends.iter().map(|&end| &bytes[std::mem::replace(&mut start, end)..end]));
+    ctx.data.effect(effect.iter());
+    Ok(popped)
 }
 
 fn srandmember(ctx: &mut Ctx<'_>) -> Result {

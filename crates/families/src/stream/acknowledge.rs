@@ -160,6 +160,7 @@ pub(super) fn replay_nack(ctx: &mut Ctx<'_>, ids: Vec<StreamId>, retries: Option
 fn nack(ctx: &mut Ctx<'_>, mode: Mode, Nack { ids, retries, force }: Nack) -> Result {
     let key = ctx.key(1);
     let name = ctx.arg(2);
+    effects::reserve_claims(ids.len())?;
     let released = edit_group(&mut ctx.data, key, name, |stream| {
         let mut released = Vec::new();
         for id in ids {

@@ -250,6 +250,7 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
         reserve_for_repeats(stream, &ids)?;
     }
 
+    effects::reserve_claims(ids.len())?;
     let mark = ctx.reply.deferred();
     let Ctx { data, reply, .. } = ctx;
     let (claims, written) = edit_group(data, key, name, |stream| {
@@ -307,14 +308,11 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     let (count, just_id) = autoclaim_options(ctx.args)?;
 
     let Ctx { data, reply, .. } = ctx;
-    // The cursor precedes the entries in the reply but is known only after them.
-    let mut entries = Vec::new();
-    let mut body = Reply::new(&mut entries, reply.protocol());
-    let (claims, next, written) = edit_group(data, key, name, |stream| {
+    let claims = edit_group(data, key, name, |stream| {
         let mut claims = Claims::default();
         let (owner, made) = Claimer::touch_consumer(stream, name, consumer, now_ms);
         claims.consumer_made = made;
-        let Some(owner) = owner else { return Ok((claims, StreamId::MIN, 0)) };
+        let Some(owner) = owner else { return Err(no_group(key.name, name)) };
         let claimer = Claimer {
             group: name,
             owner,
@@ -329,36 +327,32 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
         let mut left = count;
         let mut attempts = count.saturating_mul(ATTEMPTS_PER_ENTRY);
         let mut at = Some(start);
-        let mut written = 0;
         let mut next = StreamId::MIN;
         while let Some(from) = at {
             let pending =
                 stream.group(name).and_then(|group| group.pending_in(from..=StreamId::MAX).next());
             let Some((id, _)) = pending else { break };
-            if left == 0 || attempts == 0 {
+            let done = claims.claimed.len() + claims.dropped.len();
+            if left == 0 || attempts == 0 || (done > 0 && effects::reserve_claims(done).is_err()) {
                 next = id;
                 break;
             }
 
             attempts -= 1;
             match claimer.claim(stream, id, &mut claims) {
-                Outcome::Claimed => {
-                    claimer.write(&mut body, stream, id);
-                    written += 1;
-                    left -= 1;
-                }
-                Outcome::Dropped => left -= 1,
+                Outcome::Claimed | Outcome::Dropped => left -= 1,
                 Outcome::Left => {}
             }
             at = id.next();
         }
-        Ok((claims, next, written))
+
+        reply.array(3);
+        write_id(reply, next);
+        reply.array(claims.claimed.len());
+        claims.claimed.iter().for_each(|claimed| claimer.write(reply, stream, claimed.id));
+        Ok(claims)
     })?;
 
-    reply.array(3);
-    write_id(reply, next);
-    reply.array(written);
-    reply.raw(&entries);
     reply.array(claims.dropped.len());
     for id in &claims.dropped {
         write_id(reply, *id);

@@ -15,6 +15,7 @@
 //! ignore an XACK for a group that does not exist.
 
 use ochre_base::compat::Predecessor;
+use ochre_base::token::{self, Stop};
 use ochre_command::args::is;
 use ochre_command::{Data, Key};
 use ochre_types::stream::{Idempotence, Released, StreamId, Trimmed};
@@ -30,6 +31,12 @@ pub(super) struct Claimed {
     pub(super) id: StreamId,
     pub(super) delivered_ms: i64,
     pub(super) deliveries: i64,
+}
+
+/// Asks for the memory of so many claims: their records in the group, and their IDs for the log.
+pub(super) fn reserve_claims(count: usize) -> Result<(), Stop> {
+    const CLAIM_BYTES: usize = 256;
+    token::reserve(count * CLAIM_BYTES)
 }
 
 /// Logs the owner of these entries. Consecutive ones with equal time and count share one command.

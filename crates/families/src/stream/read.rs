@@ -287,6 +287,11 @@ impl Served {
         has_room
     }
 
+    /// Like [`Served::admit`], for a group. If the memory ends, the entries that are left wait for the next call.
+    fn admit_claim(&mut self, reply: &Reply<'_>, before: usize) -> bool {
+        (before == 0 || effects::reserve_claims(self.entries).is_ok()) && self.admit(reply, before)
+    }
+
     fn name(&mut self, reply: &mut Reply<'_>, key: &[u8]) {
         if !reply.is_resp3() {
             reply.array(2);
@@ -520,7 +525,7 @@ impl Reader<'_, '_> {
         let mark = self.reply.deferred();
         let mut count = 0;
         for id in ids {
-            if !self.served.admit(self.reply, count) {
+            if !self.served.admit_claim(self.reply, count) {
                 break;
             }
             count += 1;
@@ -565,7 +570,7 @@ impl Reader<'_, '_> {
         let mark = self.reply.deferred();
         let mut count = 0;
         for id in &due {
-            if !self.served.admit(self.reply, count) {
+            if !self.served.admit_claim(self.reply, count) {
                 break;
             }
             count += 1;
@@ -576,7 +581,7 @@ impl Reader<'_, '_> {
         let mut fresh = Vec::new();
         let start = last_id.next().unwrap_or(StreamId::MAX);
         for entry in self.stream.range(start, StreamId::MAX, Order::Ascending).take(room) {
-            if !self.served.admit(self.reply, count) {
+            if !self.served.admit_claim(self.reply, count) {
                 break;
             }
             count += 1;

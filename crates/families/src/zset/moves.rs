@@ -201,6 +201,9 @@ fn transfer(
         return Ok(());
     }
 
+    // The destination gets the members first, and the log gets them twice.
+    let copies = if data.env.log.is_on() { 3 } else { 1 };
+    super::store::reserve(copies, chosen.iter().map(|(member, _)| &member[..]))?;
     edit(data, target, true, |zset, limits, _| {
         for (member, score) in &chosen {
             zset.put_with(member, |_| Some(*score), limits);

@@ -2,6 +2,7 @@
 
 use ochre_base::glob::{Case, matches};
 use ochre_base::num::parse_u64;
+use ochre_base::token;
 use ochre_command::args::{Cursor, int_within, is};
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
@@ -153,6 +154,7 @@ fn zscan(ctx: &mut Ctx<'_>) -> Result {
         }
     }
 
+    token::reserve(items.len())?;
     ctx.reply.array(2);
     // Cursors are below 2^63.
     ctx.reply.bulk_i64(position as i64);

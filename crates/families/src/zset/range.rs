@@ -9,7 +9,7 @@ use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec, 
 use ochre_types::zset::{Order, Zset, ZsetRef};
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
-use super::store::{Logged, store};
+use super::store::{Logged, reserve, store};
 use super::{Scores, read, write_entries};
 
 const READ: Flags = Flags::READONLY;
@@ -192,7 +192,12 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
 
     let result = match set {
         None => Zset::new(),
-        Some(set) => Zset::from_sorted(set.iter_span(query.span(set), Order::Ascending), 0, limits),
+        Some(set) => {
+            let span = query.span(set);
+            let entries = || set.iter_span(span.clone(), Order::Ascending);
+            reserve(1, entries().map(|entry| entry.member))?;
+            Zset::from_sorted(entries(), 0, limits)
+        }
     };
     store(ctx, target, result, "zrangestore", logged)?;
     Ok(())

@@ -1,5 +1,6 @@
 //! Result storage shared by ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE and the area searches.
 
+use ochre_base::memory::occupied;
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
 use ochre_base::token;
 use ochre_command::Result;
@@ -9,6 +10,8 @@ use ochre_keyspace::db::NewValue;
 use ochre_types::value::Value;
 use ochre_types::zset::Zset;
 
+use crate::collection::WORD_BYTES;
+
 /// The way in which a command that stores its result is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Logged {
@@ -16,6 +19,12 @@ pub(crate) enum Logged {
     Command,
     /// The members of the result, because not all servers know the command or get the same result.
     Members,
+}
+
+/// Asks for the memory of so many copies of these members.
+pub(crate) fn reserve<'a>(copies: usize, members: impl Iterator<Item = &'a [u8]>) -> Result {
+    let bytes: usize = members.map(|member| occupied(member.len()) + WORD_BYTES).sum();
+    Ok(token::reserve(copies * bytes)?)
 }
 
 /// Stores `result` at `target`, replacing any value, and replies with its size. An empty result
@@ -28,7 +37,8 @@ pub(crate) fn store(
     logged: Logged,
 ) -> Result {
     token::check()?;
-    if logged == Logged::Members {
+    if logged == Logged::Members && ctx.data.env.log.is_on() {
+        reserve(2, result.view().iter().map(|entry| entry.member))?;
         log_result(ctx, target, &result);
     }
     let len = result.len();
@@ -50,9 +60,6 @@ const LOGGED_AT_ONCE: usize = 512;
 
 /// Logs the result instead of the command.
 fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
-    if !ctx.data.env.log.is_on() {
-        return;
-    }
     if ctx.data.find(target).is_some() {
         ctx.data.effect([b"DEL", target.name].iter());
     }

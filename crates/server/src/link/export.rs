@@ -15,7 +15,7 @@ use std::time::Duration;
 use ochre_base::clock::MonoTime;
 use ochre_cluster::View;
 use ochre_command::ReplyError;
-use ochre_engine::cluster::export::Exporter;
+use ochre_engine::cluster::export::{Batch, Exporter};
 use ochre_engine::cluster::moves::{lost_partner, push_syncslots};
 use ochre_engine::cluster::slot_membership;
 use ochre_engine::engine::Engine;
@@ -262,11 +262,23 @@ impl Export {
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), ExportError> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
         self.job.count_sent(0, bytes.len());
         Ok(self.target.send(bytes, self.timeout())?)
+    }
+
+    /// Sends a batch, and returns its size in bytes.
+    fn send_batch(&mut self, batch: &Batch) -> Result<usize, ExportError> {
+        batch.commands.parts().map(|part| self.send(part).map(|()| part.len())).sum()
+    }
+
+    /// Sends the next queued keys, and returns their size in bytes; `None` if there are none.
+    fn send_keys(&mut self) -> Result<Option<usize>, ExportError> {
+        let batch = self.exporter.next(self.clock.now()).map_err(ExportError::Source)?;
+        if batch.is_some() && self.exporter.batch_keys == 0 {
+            // A large key waits for memory.
+            thread::sleep(POLL);
+        }
+        batch.map(|batch| self.send_batch(&batch)).transpose()
     }
 
     fn send_control(&mut self, word: &str) -> Result<(), ExportError> {
@@ -348,7 +360,7 @@ impl Export {
     fn send_logged(&mut self) -> Result<usize, ExportError> {
         self.check()?;
         let commands = self.exporter.logged().map_err(ExportError::Source)?;
-        self.send(&commands).map(|()| commands.len())
+        self.send_batch(&commands)
     }
 
     /// Sends each key once, no faster than `cluster-slot-migration-rate-limit` and `rdb-key-save-delay`.
@@ -356,9 +368,8 @@ impl Export {
         // Bytes that were sent and that the rate limit has not allowed for yet.
         let mut debt = 0u64;
         let mut paid_ms = self.now_ms();
-        while let Some(batch) = self.exporter.next(self.clock.now()) {
-            self.send(&batch)?;
-            debt += batch.len() as u64;
+        while let Some(sent) = self.send_keys()? {
+            debt += sent as u64;
             let sent_ms = self.now_ms();
 
             loop {
@@ -393,9 +404,8 @@ impl Export {
         self.exporter.queue_changes().map_err(ExportError::Source)?;
         let mut bytes = self.send_logged()?;
         self.exporter.queue_stale();
-        while let Some(batch) = self.exporter.next(self.clock.now()) {
-            self.send(&batch)?;
-            bytes += batch.len() + self.send_logged()?;
+        while let Some(sent) = self.send_keys()? {
+            bytes += sent + self.send_logged()?;
         }
         Ok(bytes)
     }

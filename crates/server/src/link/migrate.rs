@@ -236,7 +236,7 @@ impl MigrateWorker {
         }
         connection.db = Some(target.db);
 
-        round.commands().iter().try_for_each(|part| connection.send(part))?;
+        round.commands().parts().try_for_each(|part| connection.send(part))?;
         for _ in 0..round.len() {
             let answer = connection.read_reply(&is_awaited)?;
             round.answers.push(answer.map_err(|error| TargetError::parse(error.to_string())));

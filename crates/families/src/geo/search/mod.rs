@@ -27,7 +27,7 @@ use ochre_types::geohash::{Position, bits_of, decode};
 use ochre_types::zset::{Entry, Order, ScoreBound, ScoreRange, Zset, ZsetRef};
 
 use super::{as_zset, position, unit, write_distance, write_position};
-use crate::zset::store::{Logged, store};
+use crate::zset::store::{Logged, reserve, store};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -528,6 +528,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
         return Ok(());
     };
 
+    reserve(1, found.iter().map(|one| one.entry.member))?;
     let entries = found.iter().map(|one| {
         let score =
             if query.stores_distance { one.distance / query.metres } else { one.entry.score };

@@ -24,7 +24,7 @@ use ochre_types::set::SetRef;
 use ochre_types::zset::{Entry, Zset, ZsetRef};
 use smallvec::SmallVec;
 
-use super::store::{Logged, store};
+use super::store::{Logged, reserve, store};
 use super::{Scores, write_entries};
 use crate::estimate;
 
@@ -177,6 +177,7 @@ fn store_result(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) ->
     let result = combine(&sources, &texts, operation, options.aggregate)?;
     // Choose the encoding up front: the packed form would turn a score of -0 into 0.
     let longest = result.iter().map(|entry| entry.member.len()).max().unwrap_or(0);
+    reserve(1, result.iter().map(|entry| entry.member))?;
     let result = Zset::from_sorted(result, longest, ctx.data.env.limits);
     drop(sources);
     let target = ctx.key(1);
@@ -210,6 +211,8 @@ fn inputs<'a>(ctx: &mut Ctx<'a>, at: usize) -> Result<&'a [&'a [u8]]> {
         )));
     }
     let names = Cursor::new(ctx.args, at + 1).take_slice(count as usize)?;
+    // The sources are sorted in a buffer of their size.
+    token::reserve(2 * names.len() * size_of::<Source<'_>>())?;
     for name in names {
         Members::of(ctx.data.stored(Key::new(name)))?;
     }
@@ -436,13 +439,18 @@ fn combine<'a>(
 ) -> Result<Vec<Entry<'a>>> {
     let mut result = match operation {
         Operation::Union => union(sources, texts, aggregate)?,
-        Operation::Inter => intersection(sources, &mut texts.iter(), aggregate).collect(),
+        Operation::Inter => gather(intersection(sources, &mut texts.iter(), aggregate))?,
         Operation::Diff => difference(sources, texts)?,
     };
     if !result.is_sorted_by(|a, b| a.order(b).is_le()) {
         result.sort_unstable_by(Entry::order);
     }
     Ok(result)
+}
+
+/// Collects items within the command's budget.
+fn gather<T>(items: impl Iterator<Item = T>) -> Result<Vec<T>> {
+    items.map(|item| Ok(token::reserve(0).map(|()| item)?)).collect()
 }
 
 fn union<'a>(
@@ -456,7 +464,7 @@ fn union<'a>(
     for source in sources {
         // Merging on the way bounds the memory and the length of a sort, however many inputs overlap.
         if all.len() > UNMERGED_MAX.max(2 * distinct) {
-            merge_equal(&mut all, aggregate);
+            merge_equal(&mut all, aggregate)?;
             distinct = all.len();
         }
 
@@ -470,13 +478,14 @@ fn union<'a>(
         );
     }
 
-    merge_equal(&mut all, aggregate);
+    merge_equal(&mut all, aggregate)?;
     Ok(all)
 }
 
 /// Sorts entries by member, and leaves one for each member.
-fn merge_equal(all: &mut Vec<Entry<'_>>, aggregate: Aggregate) {
-    // Stable, so that scores are merged in the order of the sources.
+fn merge_equal(all: &mut Vec<Entry<'_>>, aggregate: Aggregate) -> Result {
+    // The sort is stable, so that scores are merged in the order of the sources. That takes a buffer.
+    token::reserve(size_of_val(all.as_slice()))?;
     all.sort_by(|a, b| a.member.cmp(b.member));
     all.dedup_by(|next, kept| {
         let same = next.member == kept.member;
@@ -485,6 +494,7 @@ fn merge_equal(all: &mut Vec<Entry<'_>>, aggregate: Aggregate) {
         }
         same
     });
+    Ok(())
 }
 
 /// The members of the first source that all others have, with their scores.
@@ -519,10 +529,10 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
         let is_only_here =
             |entry: &Entry<'_>| others.iter().all(|other| other.score(entry.member).is_none());
         let entries = entries.take_while(|_| token::should_continue(sources.len()));
-        return Ok(entries.filter(is_only_here).collect());
+        return gather(entries.filter(is_only_here));
     }
 
-    let mut kept: Vec<(Entry<'a>, bool)> = entries.map(|entry| (entry, true)).collect();
+    let mut kept = gather(entries.map(|entry| (entry, true)))?;
     kept.sort_unstable_by(|(a, _), (b, _)| a.member.cmp(b.member));
     for other in others {
         token::spend(other.len)?;
@@ -533,7 +543,7 @@ fn difference<'a>(sources: &[Source<'a>], texts: &'a [IntText]) -> Result<Vec<En
             }
         }
     }
-    Ok(kept.into_iter().filter_map(|(entry, stays)| stays.then_some(entry)).collect())
+    gather(kept.into_iter().filter_map(|(entry, stays)| stays.then_some(entry)))
 }
 
 #[cfg(test)]

@@ -3,11 +3,14 @@
 //! `ulimit -m` stands in for the container, as in [`super::pressure`].
 
 use ochre_base::rng::Rng;
+use ochre_base::slot::slot_of;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, NO_PASSWORD, Server, TempDir, Value, tier};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, TempDir, Value, tier};
 
-use super::pressure::{CONTAINER, MB, assert_peak_below, container};
+use super::pressure::{CONTAINER, MB, assert_peak_below, container, set_limit};
 use super::roles_at_limit::{assert_needs, store};
+use crate::cluster::atomic;
+use crate::cluster::nodes::Cluster;
 
 fn await_keys(server: &Server) {
     wait_until("the load has ended", || server.client().line("DBSIZE").error().is_none());
@@ -91,8 +94,14 @@ fn a_full_cache_loads_the_large_values_of_its_own_aof() {
     let mut first = container(CONTAINER, &options);
     let client = &mut first.client();
     store(client, "old", 55);
+    // The base fills the container, and only the deletions after it make room for the next value.
+    assert_eq!(client.line("BGREWRITEAOF").error(), None);
+    wait_until("the rewrite has ended", || {
+        client.info("persistence", "aof_rewrites") == "1"
+            && client.info("persistence", "aof_rewrite_in_progress") == "0"
+    });
     for name in ["one", "two"] {
-        assert_eq!(client.cmd(&["SET", name, &"v".repeat(17 << 20)]).error(), None);
+        assert_eq!(client.cmd(&["SET", name, &"v".repeat(22 << 20)]).error(), None);
     }
     let keys = client.integer("DBSIZE");
     first.kill();
@@ -120,6 +129,38 @@ fn migrate_copies_a_value_once_and_keeps_one_that_it_cannot_copy() {
     client.ok(&migrate);
     assert_eq!(target.client().integer("LLEN large"), 1400);
     assert_peak_below(&source, CONTAINER);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_slot_with_a_large_key_leaves_a_full_cache_without_emptying_it() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let cache = "maxmemory 48mb\nmaxmemory-policy volatile-lru";
+    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, cache);
+    let source = usize::from(slot_of(b"large") >= 8192);
+    set_limit(cluster.0[source].pid().unwrap(), CONTAINER);
+    let client = &mut cluster.0[source].client();
+    store_large_key(client, LARGE_KEYS[0]);
+    let slots = format!("{0} {0}", slot_of(b"large"));
+
+    atomic::begin(&cluster, &slots, source, 1 - source);
+    wait_until("the refusal", || atomic::newest(&cluster, source).1.contains("not enough memory"));
+    wait_until("the target knows", || atomic::newest(&cluster, 1 - source).0 == "failed");
+
+    client.ok("LTRIM large 0 1199");
+    let value = "v".repeat(100_000);
+    let names = (0..).map(|n| format!("key{n}"));
+    let is_here = |name: &String| usize::from(slot_of(name.as_bytes()) >= 8192) == source;
+    for name in names.filter(is_here).take(300) {
+        assert_eq!(client.cmd(&["SET", &name, &value, "EX", "9999"]).error(), None);
+    }
+    let keys = client.integer("DBSIZE");
+
+    atomic::migrate(&cluster, &slots, source, 1 - source);
+    assert_eq!(cluster.0[1 - source].client().integer("LLEN large"), 1200);
+    assert!(client.integer("DBSIZE") > keys / 2);
 }
 
 #[test]
