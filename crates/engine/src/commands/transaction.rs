@@ -28,6 +28,8 @@ use crate::state::multi::Multi;
 use crate::state::registry::Row;
 use crate::worker::Caller;
 
+/// The bytes that a watch takes beside the two copies of its key's name.
+const WATCH_BYTES: usize = 256;
 const FLAGS: Flags =
     Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 
@@ -117,6 +119,8 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
         return Ok(());
     }
 
+    let bytes = args.iter().map(|name| 2 * name.len() + WATCH_BYTES).sum();
+    ochre_base::token::reserve(bytes).map_err(ReplyError::from)?;
     let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
     let mut locked = admit::command(cx, Scope::Read(&keys))?;
     let engine = cx.engine;

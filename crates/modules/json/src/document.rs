@@ -239,7 +239,8 @@ impl<'a> Edits<'a> {
         // A range may be named twice, so what an edit frees does not count for the others.
         let growth = edit.growth().max(0) as usize;
         self.room = self.room.checked_sub(growth).ok_or(TOO_LARGE)?;
-        self.growth += growth;
+        // The edits are sorted in a buffer of their size.
+        self.growth += growth + size_of::<Edit<'_>>();
         token::reserve(self.growth)?;
         self.edits.push(edit);
         Ok(())

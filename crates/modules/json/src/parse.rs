@@ -3,14 +3,19 @@
 //! `serde_json` reads the text. RedisJSON uses it too, so the error texts and the limit on nesting
 //! are the same. Text behind the value is an error. RedisJSON 2.8 ignores it in some commands and
 //! propagates it, so a replay ignores it too.
+//!
+//! Packed bytes can be several times as many as the text has, so the parser asks for them as they grow.
 
+use ochre_base::token::{self, Stop};
 use serde_core::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use crate::document::{BYTES_MAX, TOO_LARGE};
-use crate::node::{self, Kind, Node, Number};
+use crate::node::{self, Node, Number};
 
 /// Maximum number of object members for which duplicate names are searched pairwise.
 const FEW_MEMBERS: usize = 12;
+/// Bytes that suffice for a number, or for the header of any other value.
+const VALUE_BYTES: usize = 16;
 
 /// The treatment of text behind the first value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +26,9 @@ pub(crate) enum Trailing {
 
 /// Packs the first value of `text`. The error is the parser's text, without an error code.
 pub(crate) fn parse(text: &[u8], trailing: Trailing) -> Result<Vec<u8>, String> {
-    let mut out = Vec::with_capacity(text.len());
+    let mut out = Vec::new();
+    make_room::<serde_json::Error>(&mut out, text.len() + VALUE_BYTES)
+        .map_err(|it| it.to_string())?;
     let mut parser = serde_json::Deserializer::from_slice(text);
     Packer(&mut out).deserialize(&mut parser).map_err(|error| error.to_string())?;
 
@@ -31,12 +38,28 @@ pub(crate) fn parse(text: &[u8], trailing: Trailing) -> Result<Vec<u8>, String> 
     Ok(out)
 }
 
+/// Lets `out` take `bytes` more, within the command's budget.
+#[inline]
+fn make_room<E: Error>(out: &mut Vec<u8>, bytes: usize) -> Result<(), E> {
+    if out.capacity() - out.len() < bytes {
+        let more = bytes + out.len() / 2;
+        token::reserve(out.len() + more).map_err(no_memory)?;
+        out.reserve_exact(more);
+    }
+    Ok(())
+}
+
+fn no_memory<E: Error>(_: Stop) -> E {
+    E::custom("not enough memory")
+}
+
 struct Packer<'a>(&'a mut Vec<u8>);
 
 impl<'de> DeserializeSeed<'de> for Packer<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
+        make_room(self.0, VALUE_BYTES)?;
         parser.deserialize_any(self)
     }
 }
@@ -73,7 +96,8 @@ impl<'de> Visitor<'de> for Packer<'_> {
         Ok(())
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<(), E> {
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        make_room(self.0, text.len() + VALUE_BYTES)?;
         node::put_string(self.0, text.as_bytes());
         Ok(())
     }
@@ -102,7 +126,9 @@ impl<'de> Visitor<'de> for Packer<'_> {
         if self.0.len() > BYTES_MAX {
             return Err(A::Error::custom(TOO_LARGE));
         }
-        if let Some(distinct) = without_duplicates(Node::at_offset(self.0, at)) {
+        if let Some(distinct) =
+            without_duplicates(Node::at_offset(self.0, at), count).map_err(no_memory)?
+        {
             self.0.truncate(at);
             self.0.extend(distinct);
         }
@@ -110,27 +136,31 @@ impl<'de> Visitor<'de> for Packer<'_> {
     }
 }
 
-/// Packs an object anew if it repeats a name. The last value takes the first one's place.
-fn without_duplicates(object: Node<'_>) -> Option<Vec<u8>> {
-    if matches!(object.kind(), Kind::Object(..=FEW_MEMBERS)) {
+/// Packs an object of `count` members anew if it repeats a name. The last value takes the first one's place.
+fn without_duplicates(object: Node<'_>, count: usize) -> Result<Option<Vec<u8>>, Stop> {
+    if count <= FEW_MEMBERS {
         let mut names = [&[][..]; FEW_MEMBERS];
-        let mut count = 0;
-        for member in object.children() {
-            names[count] = member.name();
-            count += 1;
+        for (name, member) in names.iter_mut().zip(object.children()) {
+            *name = member.name();
         }
         if (1..count).all(|at| !names[..at].contains(&names[at])) {
-            return None;
+            return Ok(None);
         }
     }
 
+    token::reserve(count * size_of::<&[u8]>())?;
+    let mut names = Vec::with_capacity(count);
+    names.extend(object.children().map(|member| member.name()));
+    names.sort_unstable();
+    if names.array_windows().all(|[a, b]| a != b) {
+        return Ok(None);
+    }
+
+    // Two lists of the members and the new object may each double.
+    token::reserve(3 * (2 * count * size_of::<Node<'_>>() + object.bytes().len()))?;
     let members = object.sorted_members();
     let groups = members.chunk_by(|a, b| a.name() == b.name());
     let mut kept = Vec::from_iter(groups.map(|same| (same[0].at(), same[same.len() - 1])));
-    if kept.len() == members.len() {
-        return None;
-    }
-
     kept.sort_by_key(|(first, _)| *first);
     let mut out = Vec::new();
     node::open(&mut out, node::OBJECT);
@@ -139,5 +169,5 @@ fn without_duplicates(object: Node<'_>) -> Option<Vec<u8>> {
         out.extend_from_slice(member.bytes());
     }
     node::close(&mut out, 0, kept.len());
-    Some(out)
+    Ok(Some(out))
 }

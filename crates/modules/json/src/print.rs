@@ -14,7 +14,7 @@ pub fn text(node: Node<'_>) -> Vec<u8> {
     printer.out
 }
 
-/// Passes [`text`] to `put` in pieces, each of which ends after an element.
+/// Passes [`text`] to `put` in pieces.
 pub(crate) fn in_pieces(node: Node<'_>, mut put: &mut dyn FnMut(&[u8])) {
     let mut printer = Printer { put: Some(&mut put), ..Printer::new(Style::default()) };
     printer.value(node);
@@ -66,7 +66,7 @@ impl<'a> Printer<'a> {
             Kind::Bool(true) => self.out.extend_from_slice(b"true"),
             Kind::Bool(false) => self.out.extend_from_slice(b"false"),
             Kind::Number(number) => put_number(&mut self.out, number),
-            Kind::String(text) => put_string(&mut self.out, text),
+            Kind::String(text) => self.string(text),
             Kind::Array(_) => self.array(node.children()),
             Kind::Object(_) => self.object(node.children().map(|it| (it.name(), it)), Self::value),
         }
@@ -82,7 +82,7 @@ impl<'a> Printer<'a> {
         print: impl Fn(&mut Self, T),
     ) {
         self.container(*b"{}", members, |printer, (name, value)| {
-            put_string(&mut printer.out, name);
+            printer.string(name);
             printer.out.push(b':');
             printer.out.extend_from_slice(printer.style.space);
             print(printer, value);
@@ -109,10 +109,7 @@ impl<'a> Printer<'a> {
             is_empty = false;
             self.line();
             print(self, item);
-            if let Some(put) = self.put.as_mut().filter(|_| self.out.len() >= PIECE_BYTES) {
-                put(&self.out);
-                self.out.clear();
-            }
+            self.end_piece();
         }
 
         self.level -= 1;
@@ -120,6 +117,24 @@ impl<'a> Printer<'a> {
             self.line();
         }
         self.out.push(close);
+    }
+
+    fn string(&mut self, mut text: &[u8]) {
+        self.out.push(b'"');
+        while let Some((piece, rest)) = text.split_at_checked(PIECE_BYTES) {
+            put_escaped(&mut self.out, piece);
+            self.end_piece();
+            text = if token::should_continue(1) { rest } else { &[] };
+        }
+        put_escaped(&mut self.out, text);
+        self.out.push(b'"');
+    }
+
+    fn end_piece(&mut self) {
+        if let Some(put) = self.put.as_mut().filter(|_| self.out.len() >= PIECE_BYTES) {
+            put(&self.out);
+            self.out.clear();
+        }
     }
 
     fn line(&mut self) {
@@ -144,8 +159,7 @@ pub(crate) fn put_number(out: &mut Vec<u8>, number: Number) {
     }
 }
 
-fn put_string(out: &mut Vec<u8>, mut text: &[u8]) {
-    out.push(b'"');
+fn put_escaped(out: &mut Vec<u8>, mut text: &[u8]) {
     while let Some(at) = text.iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'\\')) {
         out.extend_from_slice(&text[..at]);
         out.push(b'\\');
@@ -161,5 +175,4 @@ fn put_string(out: &mut Vec<u8>, mut text: &[u8]) {
         text = &text[at + 1..];
     }
     out.extend_from_slice(text);
-    out.push(b'"');
 }

@@ -15,6 +15,7 @@
 use std::ops::Range;
 
 use ochre_base::memory::occupied;
+use ochre_base::token::{self, Stop};
 use ochre_types::defrag::{Cursor, Defrag, Progress};
 use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 
@@ -148,11 +149,13 @@ impl Array {
     /// Resizes the array to a ring of `size` indexes. If the array shrinks, or grows after
     /// wrapping, its newest elements move to the front in O(size). That move drops the elements
     /// older than the newest gap.
-    pub(crate) fn fit_ring(&mut self, size: u64) {
+    ///
+    /// Fails without a change if the command has no memory for the moved elements.
+    pub(crate) fn fit_ring(&mut self, size: u64) -> Result<(), Stop> {
         let len = self.len();
         let has_wrapped = (1..len).contains(&self.cursor);
         if len == size || (len < size && !has_wrapped) {
-            return;
+            return Ok(());
         }
         let newest = self.newest() % len;
         let [older, newer] = self.ending_at(newest, size.min(len));
@@ -161,9 +164,13 @@ impl Array {
         let kept = pairs.take_while(|(expected, (index, _))| expected == index).count();
         let mut ring = Self::default();
         for indexes in self.ending_at(newest, kept as u64) {
-            self.range(indexes).for_each(|(_, element)| ring.push(element));
+            for (_, element) in self.range(indexes) {
+                ring.push(element);
+                token::reserve(0)?;
+            }
         }
         *self = ring;
+        Ok(())
     }
 
     /// Stores an element at the cursor, which must be a valid index, and advances the cursor.

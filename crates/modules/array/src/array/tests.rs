@@ -121,7 +121,7 @@ proptest! {
         let mut model = Vec::new();
         let mut serial = 0;
         for (size, pushes) in sizes {
-            array.fit_ring(size);
+            array.fit_ring(size).unwrap();
             for _ in 0..pushes {
                 serial += 1;
                 array.cursor %= size;
@@ -152,7 +152,7 @@ fn damaged_parts_fail_or_give_a_valid_array() {
             let Ok(mut loaded) = from_parts(&damaged) else { continue };
             let loaded: &mut Array = loaded.get_mut().unwrap();
             assert!(loaded.count() > 0 && loaded.range(ALL).count() as u64 == loaded.count());
-            loaded.fit_ring(3);
+            loaded.fit_ring(3).unwrap();
             loaded.pages.check();
         }
     }

@@ -104,7 +104,7 @@ fn arring(ctx: &mut Ctx<'_>) -> Result {
     let size = size.filter(|&size| size > 0).ok_or(SIZE_NOT_POSITIVE)?;
     let values = &ctx.args[3..];
     store(ctx, values.len(), |array| {
-        array.fit_ring(size);
+        array.fit_ring(size)?;
         for value in values {
             array.cursor %= size;
             array.push(Element::new(value));

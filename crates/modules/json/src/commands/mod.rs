@@ -14,6 +14,7 @@ pub(crate) mod set;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
 use ochre_command::data::{Class, Env};
+use ochre_command::outcome::OVER_BUDGET;
 use ochre_command::outcome::{Reply, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, Handler, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
@@ -72,12 +73,14 @@ fn integer(arg: &[u8]) -> Result<i64> {
 /// Parses an argument as a document.
 fn value(env: &Env<'_>, arg: &[u8]) -> Result<Json> {
     let trailing = if env.is_replayed { Trailing::Ignore } else { Trailing::Refuse };
-    Json::parse_with(arg, trailing).map_err(ReplyError::new)
+    let error = |why| if token::was_denied() { OVER_BUDGET } else { ReplyError::new(why) };
+    Json::parse_with(arg, trailing).map_err(error)
 }
 
 /// Like [`value`], for the commands whose error has a code.
 fn operand(env: &Env<'_>, arg: &[u8]) -> Result<Json> {
-    value(env, arg).map_err(|why| ReplyError::new(format!("ERR {why}")))
+    let coded = |why| if why == OVER_BUDGET { why } else { ReplyError::new(format!("ERR {why}")) };
+    value(env, arg).map_err(coded)
 }
 
 /// The error for a path without a match. It quotes the path as given.

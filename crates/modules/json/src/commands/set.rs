@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ochre_base::token;
 use ochre_command::args::Cursor;
 use ochre_command::args::is;
+use ochre_command::copies::Need;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
 use ochre_command::spec::{CommandSpec, KeySpec};
@@ -199,6 +200,9 @@ impl Change<'_> {
 /// command. Logs one JSON.SET per value, so that a slot migration can forward changes to a large
 /// document.
 fn mset(ctx: &mut Ctx<'_>) -> Result {
+    /// The bytes of a new key beside its document.
+    const KEY_BYTES: usize = 128;
+
     let (triples, []) = ctx.args[1..].as_chunks::<3>() else {
         return Err(wrong_arity("json.mset"));
     };
@@ -213,12 +217,14 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
             return Err(NOT_AT_ROOT);
         }
         parsed.push((path, new));
+        token::check()?;
     }
 
     // Nothing is stored until all is checked, so that an error stores nothing.
     let mut changes = BTreeMap::<&[u8], Change<'_>>::new();
     let mut stored = Vec::new();
     for (triple @ [name, ..], (path, new)) in triples.iter().zip(&parsed) {
+        token::check()?;
         if path.is_root() {
             changes.insert(name, Change::Whole(new.clone()));
             stored.push(triple);
@@ -246,6 +252,8 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
         changes.insert(name, Change::Whole(copy));
     }
 
+    // The new keys and the log are still to come.
+    token::reserve(Need::of(ctx.spec, ctx.args, None).logged + changes.len() * KEY_BYTES)?;
     for (name, change) in changes {
         match change {
             Change::Whole(document) => ctx.data.put_module(Key::new(name), document),

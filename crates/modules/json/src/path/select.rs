@@ -28,6 +28,15 @@ pub(super) fn select<'a>(steps: &[Step], root: Node<'a>) -> Result<Vec<Node<'a>>
     Selection { root, budget }.run(steps, root)
 }
 
+/// Lets a list take `count` more nodes, within the command's budget.
+fn make_room(nodes: &mut Vec<Node<'_>>, count: usize) -> Result {
+    if nodes.capacity() - nodes.len() < count {
+        token::reserve((2 * nodes.len() + count) * size_of::<Node<'_>>())?;
+        nodes.reserve(count);
+    }
+    Ok(())
+}
+
 struct Selection<'a> {
     root: Node<'a>,
     budget: usize,
@@ -75,10 +84,12 @@ impl<'a> Selection<'a> {
                 let start = from_start(start, len).min(len);
                 let count = from_start(end, len).min(len).saturating_sub(start);
                 self.spend(count + start.min(LOOKUP_VISITS))?;
+                make_room(out, count.div_ceil(step))?;
                 out.extend(node.children_from(start).take(count).step_by(step));
             }
             (Step::Children, Kind::Array(len) | Kind::Object(len)) => {
                 self.spend(len)?;
+                make_room(out, len)?;
                 out.extend(node.children());
             }
             (Step::Descendants, _) => self.descend(node, out)?,

@@ -218,7 +218,9 @@ pub(crate) fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     let separator = crate::schema::field_separator(args.rest()[0]);
     let words =
         old.words.iter().map(Vec::as_slice).chain(separator).chain(args.rest().iter().copied());
-    let schema = match Schema::parse(&Vec::from_iter(words)) {
+    let words = Vec::from_iter(words);
+    crate::parts::change::reserve_words(&words)?;
+    let schema = match Schema::parse(&words) {
         Err(error @ SchemaError::DuplicateField(_)) => return repeated.reply(ctx, error.into()),
         schema => schema?,
     };

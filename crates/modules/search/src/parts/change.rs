@@ -9,6 +9,7 @@
 //! ```
 
 use ochre_base::clock::{Millis, SteadyTime};
+use ochre_base::token;
 use ochre_command::parts::{Call, Role};
 use ochre_command::spec::Handler;
 use ochre_command::wire::{self, MALFORMED};
@@ -65,8 +66,17 @@ pub(crate) struct LastChange {
     senders: Vec<String>,
 }
 
+/// Asks for the memory of a definition with these words.
+pub(crate) fn reserve_words(words: &[&[u8]]) -> Result {
+    /// The bytes that a word takes beside its own, in lists and in a table.
+    const WORD_BYTES: usize = 320;
+
+    Ok(token::reserve(words.iter().map(|word| 3 * word.len() + WORD_BYTES).sum())?)
+}
+
 /// Runs the handler of a command that changes definitions.
 pub(crate) fn run(ctx: &mut Ctx<'_>, kind: Kind, handler: Handler) -> Result {
+    reserve_words(ctx.args)?;
     let env = ctx.data.env;
     let reply = match &ctx.data.work.role {
         Role::Alone if env.is_replayed || !env.server.is_in_cluster() => return handler(ctx),

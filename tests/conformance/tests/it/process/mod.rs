@@ -14,6 +14,7 @@ mod log;
 mod memory_pool;
 mod observe;
 mod open_files;
+mod overdrafts;
 pub(crate) mod password_files;
 mod pressure;
 mod recursion;
