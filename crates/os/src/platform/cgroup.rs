@@ -11,6 +11,8 @@ use super::GroupMemory;
 
 /// Version 1 shows no limit as a number just below 2^63.
 const NO_LIMIT: u64 = 1 << 62;
+/// Version 1 does not tell how much of the kernel's memory is a cache, so no more than such a part of the limit counts.
+const KERNEL_SHARE: u64 = 16;
 
 /// The files of one version.
 struct Version {
@@ -21,6 +23,8 @@ struct Version {
     limit_files: &'static [&'static str],
     /// The fields of `memory.stat` whose memory the kernel cannot reclaim.
     unreclaimable: &'static [&'static str],
+    /// The file with the kernel's own memory for the group, such as page tables and sockets, if those fields lack it.
+    kernel_file: Option<&'static str>,
 }
 
 const VERSIONS: [Version; 2] = [
@@ -36,12 +40,14 @@ const VERSIONS: [Version; 2] = [
             "pagetables",
             "slab_unreclaimable",
         ],
+        kernel_file: None,
     },
     Version {
         marker: ":memory:",
         root: "/sys/fs/cgroup/memory",
         limit_files: &["memory.limit_in_bytes"],
         unreclaimable: &["total_rss", "total_shmem"],
+        kernel_file: Some("memory.kmem.usage_in_bytes"),
     },
 ];
 
@@ -68,10 +74,14 @@ pub(super) fn limited_groups(read: impl Fn(&str) -> Option<String>) -> Vec<Group
             let inherited =
                 stat.lines().find_map(|it| it.strip_prefix("hierarchical_memory_limit "));
             let limit = own.into_iter().chain(inherited.and_then(parse_limit)).min();
-            groups.extend(limit.map(|limit| GroupMemory {
+            let Some(limit) = limit else { continue };
+
+            let kernel = version.kernel_file.and_then(file).and_then(|it| it.trim().parse().ok());
+            let kernel = kernel.unwrap_or(0).min(limit / KERNEL_SHARE) as usize;
+            groups.push(GroupMemory {
                 limit: usize::try_from(limit).unwrap_or(usize::MAX),
-                unreclaimable: sum_of(&stat, version.unreclaimable),
-            }));
+                unreclaimable: sum_of(&stat, version.unreclaimable).saturating_add(kernel),
+            });
         }
     }
     groups
@@ -162,6 +172,20 @@ mod tests {
             ),
         ];
         assert_eq!(groups(&files), [(256 << 20, 7)]);
+    }
+
+    #[test]
+    fn version_1_counts_the_kernels_memory_up_to_a_share() {
+        let mut files = [
+            ("/proc/self/cgroup", "4:memory:/\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "16000\n"),
+            ("/sys/fs/cgroup/memory/memory.stat", "total_rss 7\n"),
+            ("/sys/fs/cgroup/memory/memory.kmem.usage_in_bytes", "400\n"),
+        ];
+        assert_eq!(groups(&files), [(16000, 407)]);
+
+        files[3].1 = "9000\n";
+        assert_eq!(groups(&files), [(16000, 1007)]);
     }
 
     #[test]
