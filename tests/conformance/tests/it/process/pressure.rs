@@ -558,3 +558,17 @@ fn large_values_do_not_outrun_the_eviction_of_small_ones() {
         assert!(used(client) < limit + 3 * MB, "after {n} values");
     }
 }
+
+#[test]
+fn memory_doctor_does_not_take_a_queue_for_data() {
+    let server = Server::ochre(&["--maxmemory", "10mb"]);
+    let is_near_limit = || server.client().shown("MEMORY DOCTOR").contains("tenth of maxmemory");
+    let client = &mut server.client();
+    client.ok("MULTI");
+    let value = "v".repeat(10_000);
+    (0..1200).for_each(|n| assert_eq!(client.shown(&format!("SET {n} {value}")), "QUEUED"));
+    assert!(!is_near_limit());
+
+    assert_eq!(client.line("EXEC").error(), None);
+    assert!(is_near_limit());
+}
