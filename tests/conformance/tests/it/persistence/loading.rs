@@ -221,6 +221,8 @@ fn a_shutdown_during_loading_is_immediate_and_keeps_the_file() {
 
 /// Starts a server that is not expected to come up, and returns its exit code and its log; the code
 /// is `None` if the server did start.
+///
+/// The server is a real process, so the test must not run on simulated time.
 pub(crate) fn try_start(dir: &Path, options: &[&str]) -> (Option<i32>, String) {
     let log = std::fs::File::create(dir.join("log")).unwrap();
     let port = free_port();
@@ -228,6 +230,7 @@ pub(crate) fn try_start(dir: &Path, options: &[&str]) -> (Option<i32>, String) {
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
         .arg(dir)
         .args(options)
+        .stderr(log.try_clone().unwrap())
         .stdout(log)
         .spawn()
         .unwrap();
@@ -245,7 +248,6 @@ pub(crate) fn try_start(dir: &Path, options: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_broken_file_prevents_startup_and_is_left_unchanged() {
-    simulate!();
     let dir = TempDir::new("loading-broken");
     saved(&dir);
     let whole = std::fs::read(dump(&dir)).unwrap();
@@ -267,7 +269,6 @@ fn a_broken_file_prevents_startup_and_is_left_unchanged() {
 /// the corruption.
 #[test]
 fn changed_bits_are_refused_or_harmless() {
-    simulate!();
     let dir = TempDir::new("loading-bits");
     let options = ["--appendonly", "yes"];
     let mut server = dir.start(&options);
