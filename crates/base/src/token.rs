@@ -142,7 +142,8 @@ impl Budget {
     #[inline]
     pub fn of_replay() -> Self {
         memory::set_largest_growth(0);
-        let (base, granted) = (memory::of_thread(), ledger::step());
+        let base = memory::of_thread();
+        let granted = ledger::step();
         Self(ACCOUNT.swap(Account { base, granted, ..UNLIMITED }))
     }
 

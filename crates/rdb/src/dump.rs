@@ -45,7 +45,7 @@ pub fn dump_with_capacity(value: ValueRef<'_>, dialect: &Dialect, capacity: usiz
 }
 
 /// Encodes a DUMP payload of this dialect, without the TTLs of a hash's fields or a set's members.
-/// Its buffer begins with room for `capacity` bytes.
+/// The payload's buffer begins with room for `capacity` bytes.
 pub fn dump_without_subkey_ttls(
     value: ValueRef<'_>,
     dialect: &Dialect,

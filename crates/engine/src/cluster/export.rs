@@ -200,7 +200,9 @@ impl LogReader {
         let end = log.end();
         let mut copied = self.offset;
         let limits = Limits { max_bulk_len: u32::MAX.into(), authenticated: true };
-        let (mut parser, mut args, mut input) = (Parser::new(), Args::new(), Vec::new());
+        let mut parser = Parser::new();
+        let mut args = Args::new();
+        let mut input = Vec::new();
 
         while copied < end && self.engine.history.epoch() == self.epoch {
             let most = (end - copied).min(BATCH_BYTES as u64) as usize;

@@ -371,7 +371,8 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
 /// Logs the result instead of the command.
 fn log_result(data: &mut Data<'_>, target: Key<'_>, result: &Set) -> Result {
     if !result.is_empty() {
-        let (value, capacity) = (ValueRef::Set(result.view()), result.heap_bytes());
+        let value = ValueRef::Set(result.view());
+        let capacity = result.heap_bytes();
         dump::reserve_rebuild(value, capacity)?;
         for words in dump::rebuild(target.name, value, None, data.env, capacity) {
             data.effect(words.iter());
