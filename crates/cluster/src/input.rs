@@ -133,6 +133,7 @@ pub struct Facts {
     pub awaits_failover: bool,
     /// In a replica: it belongs to a synchronous group, so its promotion can lose no write.
     pub is_in_group: bool,
-    /// In a replica: it follows a synchronous group without belonging to it, so it holds no election.
-    pub is_outside_group: bool,
+    /// In a replica: it holds no election by itself, because it follows a synchronous group without belonging
+    /// to it, or may have a part of a transaction.
+    pub is_unelectable: bool,
 }

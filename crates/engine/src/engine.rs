@@ -417,6 +417,11 @@ impl Engine {
         self.channels.subscribers(ochre_pubsub::Kind::Channel, b"__sentinel__:hello") > 0
     }
 
+    /// Whether only an operator may promote this replica.
+    pub(crate) fn is_unelectable(&self) -> bool {
+        self.group.is_outsider() || self.loading.is_torn()
+    }
+
     /// Whether the server is shutting down.
     #[inline]
     pub fn is_stopping(&self) -> bool {

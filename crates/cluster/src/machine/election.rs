@@ -71,7 +71,7 @@ impl Machine {
         let is_wanted = self.facts.awaits_failover
             || self.facts.is_in_group
             || self.yielded_offset(primary).is_none();
-        let is_allowed = !self.config.no_failover && !self.facts.is_outside_group;
+        let is_allowed = !self.config.no_failover && !self.facts.is_unelectable;
         let is_automatic = node.is_failed() && is_wanted && is_allowed;
         (is_manual || is_automatic).then_some(primary)
     }

@@ -197,7 +197,7 @@ impl Server for NodeData {
             cleared_offset: None,
             awaits_failover: view.keeps_data,
             is_in_group: self.engine.group.has_group_data(),
-            is_outside_group: self.engine.group.is_outsider(),
+            is_unelectable: self.engine.is_unelectable(),
             data_age: match view.freshness {
                 Freshness::At(since) => Some((now - since).max(0)),
                 Freshness::Unknown | Freshness::Unrelated => None,

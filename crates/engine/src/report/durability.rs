@@ -306,7 +306,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
     }
 
     // Sentinels of all families promote the replica with the lowest priority above 0.
-    let priority = if engine.group.is_outsider() { 0 } else { replica.priority };
+    let priority = if engine.is_unelectable() { 0 } else { replica.priority };
     let has_failed_load = engine.loading.is_incomplete() && !engine.loading.is_on();
     let is_last_resort = (divergence.is_some() || has_failed_load) && priority != 0;
     fields!(out,

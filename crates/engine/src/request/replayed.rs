@@ -12,6 +12,7 @@
 //!
 //! **The end of all memory** stops a result such as that of SUNIONSTORE, because otherwise the kernel would kill the
 //! process. No such write is skipped: a file does not load, and a replica applies nothing more until it has a snapshot.
+//! Its data is torn meanwhile ([`crate::state::loading::Loading::is_torn`]).
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -127,6 +128,9 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     }
 
     if lacks_memory {
+        engine.loading.mark_torn();
+        // A reader may have passed the gate, and wait for this write's locks.
+        engine.shards.raise_version();
         engine.primary_link.note_lack(token::lacked());
         cx.worker.replay_outcome.refuse(text.clone());
     }
@@ -147,6 +151,9 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
 
         engine.host.log(if is_member {
             "This member lacks a write of its group. It applies nothing more, and fetches a snapshot."
+        } else if lacks_memory {
+            "This replica has no memory for a write of its primary, and may have a part of its transaction. \
+             Until its next full synchronization, it serves no reads, saves nothing, and no failover chooses it."
         } else {
             "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
              does not count it, and it ranks last in a failover."

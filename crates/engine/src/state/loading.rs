@@ -16,6 +16,8 @@ pub struct Loading {
     aside: AtomicBool,
     /// See [`Loading::is_incomplete`].
     incomplete: AtomicBool,
+    /// See [`Loading::is_torn`].
+    torn: AtomicBool,
     /// See [`Loading::skips_unloadable`].
     skips_unloadable: AtomicBool,
     /// Start time.
@@ -113,15 +115,28 @@ impl Loading {
         UnderWay(self)
     }
 
-    /// Whether a full synchronization has dropped the data and not replaced it yet. The files are
-    /// then the only copy here, so no snapshot is taken. This outlasts a failed load.
+    /// Whether the data is no state of its primary: a full synchronization has dropped it and not replaced it
+    /// yet, or it is torn. The files are then the only whole copy here, so no key is read and no snapshot is taken.
+    /// This outlasts a failed load.
     pub fn is_incomplete(&self) -> bool {
-        self.incomplete.load(Ordering::Acquire)
+        self.incomplete.load(Ordering::Acquire) || self.is_torn()
     }
 
     /// Marks the data as incomplete before it is dropped, or as complete after a load or a promotion.
     pub fn set_incomplete(&self, incomplete: bool) {
         self.incomplete.store(incomplete, Ordering::Release);
+        self.torn.store(false, Ordering::Release);
+    }
+
+    /// Whether a write of the primary has stopped for lack of memory. The data may then have a part of that
+    /// write, of its transaction or of its window.
+    pub fn is_torn(&self) -> bool {
+        self.torn.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Loading::is_torn`]. The caller still has the locks of the write.
+    pub(crate) fn mark_torn(&self) {
+        self.torn.store(true, Ordering::Release);
     }
 
     /// Whether the operator has allowed this load to leave out what this server cannot take.

@@ -308,7 +308,7 @@ impl LinkThread {
         let stream = self.wrap_in_tls(host, tcp, settings)?;
 
         let mut lineage = history::lineage(engine);
-        if engine.loading.is_incomplete() {
+        if engine.loading.is_incomplete() && !engine.loading.is_torn() {
             // A failed load has left no data. The primary must not take that for writes that it lacks.
             lineage.last_write = Point::EMPTY;
         }

@@ -468,7 +468,9 @@ impl Cut {
 
 /// Cancels a snapshot whose data set is half loaded or half changed.
 fn cancel_if_inconsistent(engine: &Engine, records: &Records) {
-    if engine.loading.is_incomplete() {
+    // No start loads a safety copy, and torn data may be all that is left.
+    let is_rescued = engine.loading.is_torn() && engine.saves.running() == Some(Work::Copy);
+    if engine.loading.is_incomplete() && !is_rescued {
         log::warning("No snapshot is taken before the full synchronization is complete");
         engine.saves.cancel();
         records.give_up();

@@ -408,17 +408,22 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         error,
     )?;
 
-    // After a failed load, each key would seem to be missing. DBSIZE may say that there are none.
     let loading = &cx.engine.loading;
-    let reads_keys = |row: &Row, _: Option<&[u8]>| {
-        row.spec.flags.contains(Flags::READONLY) && !row.spec.flags.contains(Flags::COUNTS_KEYS)
-    };
-    refuse_if(
-        loading.is_incomplete()
-            && !loading.is_on()
-            && any_command(cx, request.row, request.args, reads_keys),
-        "MASTERDOWN This replica has no data, because its primary's snapshot did not load. Its log says why.",
-    )?;
+    if loading.is_incomplete() && !loading.is_on() {
+        refuse_if(
+            loading.is_torn() && any_has(cx, request, Flags::READONLY),
+            "MASTERDOWN This replica had no memory for a write of its primary, and needs a snapshot.",
+        )?;
+
+        // After a failed load, each key would seem to be missing. DBSIZE may say that there are none.
+        let reads_keys = |row: &Row, _: Option<&[u8]>| {
+            row.spec.flags.contains(Flags::READONLY) && !row.spec.flags.contains(Flags::COUNTS_KEYS)
+        };
+        refuse_if(
+            any_command(cx, request.row, request.args, reads_keys),
+            "MASTERDOWN This replica has no data, because its primary's snapshot did not load. Its log says why.",
+        )?;
+    }
 
     // A client of `sentinel-port` may come back to a deposed primary, whose last writes were never confirmed.
     let may_be_deposed = cx.runtime().settings.sentinel_port != 0

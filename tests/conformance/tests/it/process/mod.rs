@@ -19,6 +19,7 @@ pub(crate) mod password_files;
 mod pressure;
 mod recursion;
 mod renamed_commands;
+mod replayed_results;
 mod roles_at_limit;
 mod small_growth;
 mod start;

@@ -47,7 +47,7 @@ pub(super) fn store(client: &mut Client, prefix: &str, megabytes: usize) {
     }
 }
 
-fn await_copy(leader: &Server, follower: &Server) {
+pub(super) fn await_copy(leader: &Server, follower: &Server) {
     let keys = leader.client().integer("DBSIZE");
     wait_until("the follower has all keys", || {
         follower.client().line("DBSIZE") == Value::Integer(keys)
@@ -99,20 +99,30 @@ fn a_transaction_is_whole_on_all_nodes_of_a_full_group() {
 }
 
 /// A primary without a limit, and its replica in a container of 64 MB.
-fn small_replica() -> [Server; 2] {
+pub(super) fn small_replica(options: &[&str]) -> [Server; 2] {
     let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
-    let replica = container(64 * MB, &["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    let role = ["--replicaof", "127.0.0.1", &primary.port().to_string()];
+    let replica = container(64 * MB, &[&role, options].concat());
     replica.client().await_link();
     [primary, replica]
 }
 
-/// Checks that a replica has stopped with its old data, and catches up once it has more memory.
-fn assert_stops_and_goes_on([primary, replica]: &[Server; 2], old_key: &str) {
+pub(super) fn await_stop(replica: &Server) {
     let reader = &mut replica.client();
     wait_until("the finding", || {
         findings(reader).contains("no memory for the writes of its primary")
     });
-    assert_eq!(reader.integer(&format!("EXISTS {old_key}")), 1);
+}
+
+/// Checks that a replica has stopped with its old data, and catches up once it has more memory.
+fn assert_stops_and_goes_on(pair: &[Server; 2], old_key: &str) {
+    await_stop(&pair[1]);
+    assert_eq!(pair[1].client().integer(&format!("EXISTS {old_key}")), 1);
+    assert_goes_on(pair);
+}
+
+pub(super) fn assert_goes_on([primary, replica]: &[Server; 2]) {
+    let reader = &mut replica.client();
     assert_peak_below(replica, 64 * MB);
 
     set_limit(replica.pid(), 4096 * MB);
@@ -127,7 +137,7 @@ fn a_replica_stops_at_its_limit_with_a_finding_and_goes_on_with_more_memory() {
     if !tier::has_from_linux("the size of anonymous memory") {
         return;
     }
-    let pair = small_replica();
+    let pair = small_replica(&[]);
     let writer = &mut pair[0].client();
     for n in 0..80 {
         store(writer, &format!("key{n}-"), 1);
@@ -143,80 +153,15 @@ fn a_replica_that_has_read_ahead_keeps_its_data_at_its_limit() {
     if !tier::has_from_linux("the size of anonymous memory") {
         return;
     }
-    let pair = small_replica();
+    let pair = small_replica(&[]);
     pair[1].signal("-STOP");
     store(&mut pair[0].client(), "key", 100);
     pair[1].signal("-CONT");
     assert_stops_and_goes_on(&pair, "key0");
 }
 
-/// Writes whose result is far larger than they are. `set` has 30 MB.
-const LARGE_RESULTS: [&str; 5] = [
-    "SUNIONSTORE result set",
-    "COPY set result",
-    "SETRANGE result 70000000 x",
-    "BF.RESERVE result 0.001 40000000",
-    "MULTI; INCR n; ZUNIONSTORE result 1 set; EXEC",
-];
-
-fn store_set(client: &mut Client) {
-    let padding = "m".repeat(10_000);
-    for n in 0..3000 {
-        assert_eq!(client.integer(&format!("SADD set {n}{padding}")), 1);
-    }
-}
-
-fn run_all(client: &mut Client, lines: &str) {
-    lines.split("; ").for_each(|line| assert_eq!(client.line(line).error(), None, "{line}"));
-}
-
-#[test]
-#[ignore = "slow: cargo xtask ci slow"]
-fn a_result_that_does_not_fit_stops_a_replica_until_it_has_more_memory() {
-    if !tier::has_from_linux("the size of anonymous memory") || has_swap() {
-        return;
-    }
-    std::thread::scope(|scope| {
-        for lines in LARGE_RESULTS {
-            scope.spawn(move || {
-                let pair = small_replica();
-                let writer = &mut pair[0].client();
-                store_set(writer);
-                run_all(writer, lines);
-                writer.ok("SET later 1");
-
-                let reader = &mut pair[1].client();
-                wait_until(lines, || findings(reader).contains("no memory"));
-                assert_eq!(reader.integer("EXISTS result later"), 0, "{lines}");
-                assert_eq!(writer.integer("WAIT 1 1"), 0, "{lines}");
-                assert_stops_and_goes_on(&pair, "set");
-                assert_eq!(reader.integer("EXISTS result later"), 2, "{lines}");
-            });
-        }
-    });
-}
-
-#[test]
-#[ignore = "slow: cargo xtask ci slow"]
-fn an_aof_whose_result_does_not_fit_names_a_larger_size() {
-    if !tier::has_from_linux("the size of anonymous memory") {
-        return;
-    }
-    for lines in LARGE_RESULTS {
-        let dir = TempDir::new("large-result");
-        let options = ["--appendonly", "yes", "--appendfsync", "always"];
-        let mut first =
-            dir.server(&[&options[..], &["--auto-aof-rewrite-percentage", "0"]].concat());
-        store_set(&mut first.client());
-        run_all(&mut first.client(), lines);
-        first.kill();
-
-        assert_needs(&dir, 64 * MB, &options, 72..200);
-    }
-}
-
 /// Whether the machine has swap space, with which no load is refused.
-fn has_swap() -> bool {
+pub(super) fn has_swap() -> bool {
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
     let has_swap =
         !meminfo.lines().any(|line| line.starts_with("SwapFree:") && line.ends_with(" 0 kB"));

@@ -15,16 +15,15 @@
 //! If the lag lasts for [`LAG_BYTES`], the link reads ahead into a [`StreamBuffer`] too. Reading is much
 //! cheaper than applying, so a burst of the primary's loops then costs no full synchronization.
 //!
-//! **At the limit of its memory** the replica neither applies nor reads, and only shows that it is alive. It goes
-//! on when there is room, or when the primary has given it up and a snapshot replaces its data. If a write has
-//! failed for lack of memory, or the buffered stream is in the way, the stream has a gap. The replica then waits
-//! in the same way, and opens a new link once there is room.
+//! **At the limit of its memory** the replica waits ([`memory`]).
 //!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end
 //! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
 //! primary asked for one.
 //!
 //! Failure: any error ends the connection. [`super::replica`] opens the next one.
+
+mod memory;
 
 use std::convert::Infallible;
 use std::io;
@@ -41,7 +40,6 @@ use ochre_engine::actions::{failover, group, history, replication};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply::Applier;
 use ochre_engine::request::parallel::WINDOW_BYTES;
-use ochre_engine::request::room;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
@@ -678,14 +676,7 @@ impl<'w> PrimaryConnection<'w> {
         self.info.last_seen.store(now.steady_ms.second(), Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
 
-        // The room must exceed what the failed write has had. The buffered writes need about their own size
-        // as data, so dropping them alone makes no room either.
-        let has_stopped = self.awaits_memory && engine.primary_link.view().lacks_memory;
-        let buffered = self.buffer.as_ref().map_or(0, StreamBuffer::bytes) as usize;
-        if let Some(bytes) = lacked
-            .map(|bytes| bytes + bytes / 4)
-            .or((has_stopped && buffered > 0).then_some(2 * buffered))
-        {
+        if let Some(bytes) = self.room_after_gap(lacked) {
             self.await_room(bytes, applier)?;
             return Err(LinkError::Gap);
         }
@@ -695,54 +686,6 @@ impl<'w> PrimaryConnection<'w> {
             self.send()?;
         }
         Ok(is_paused)
-    }
-
-    /// Grows the input for a command of `wanted` bytes. Returns false if there is no room yet.
-    fn make_room_for(&mut self, wanted: usize, applier: &mut Applier) -> bool {
-        if wanted <= self.input.capacity() {
-            return true;
-        }
-        // The log gets a copy.
-        let Some(_room) = applier.take_room(2 * wanted) else { return false };
-        self.input.reserve(wanted - self.input.len());
-        true
-    }
-
-    /// Drops the unapplied stream, and waits until `bytes` fit. A new link would replace the data by a snapshot
-    /// for which there is no room. A member does not wait, because its group may need it for a majority.
-    fn await_room(&mut self, bytes: usize, applier: &mut Applier) -> Result<(), LinkError> {
-        (self.buffer, self.input) = (None, Vec::new());
-        self.held.set(0);
-        while self.group_id.is_none() && applier.take_room(bytes).is_none() {
-            self.note_memory_wait(applier.memory_wait());
-            self.pause_for_memory()?;
-        }
-        Ok(())
-    }
-
-    /// Shows the primary that this replica is alive, although it does not read.
-    fn pause_for_memory(&mut self) -> Result<(), LinkError> {
-        thread::sleep(ATTEND_INTERVAL);
-        self.link.note_input(self.now_ms());
-        self.tick()
-    }
-
-    /// Publishes and logs a wait for memory that has lasted, or its end.
-    fn note_memory_wait(&mut self, waited: Option<Duration>) {
-        let was_waiting = std::mem::replace(&mut self.awaits_memory, waited.is_some());
-        let primary_link = &self.context.engine.primary_link;
-        let has_stopped = waited.is_some_and(|it| it >= room::WAIT_MAX);
-        if !was_waiting || primary_link.view().lacks_memory == has_stopped {
-            return;
-        }
-
-        primary_link.show(self.version, |view| view.lacks_memory = has_stopped);
-        log::warning(if has_stopped {
-            "This replica has stopped applying its primary's writes, because the memory of its container or \
-             machine is full. Give it as much memory as the primary has."
-        } else {
-            "This replica has memory again, and applies its primary's writes."
-        });
     }
 }
 
