@@ -355,7 +355,8 @@ fn grant(bytes: usize, phase: Phase, limit: usize) -> bool {
     let held = spent();
     let needed = held.saturating_add(bytes);
     let has_written = phase >= Phase::Written;
-    if !has_written && must_restart() {
+    // A read that has stopped may still walk through its elements, and each refusal costs a measurement.
+    if STOPPED.load() == Some(Stop::Budget) || (!has_written && must_restart()) {
         return false;
     }
 
@@ -589,6 +590,17 @@ mod tests {
         });
         assert_eq!(read, Err(Stop::Budget));
         assert_eq!(stoppable(|| 7), Ok(7));
+    }
+
+    #[test]
+    fn a_read_that_was_refused_asks_the_ledger_no_more() {
+        let _budget = Budget::begin(usize::MAX);
+        let read = stoppable(|| {
+            stop(Stop::Budget);
+            assert!(!has_room(2 * ledger::step()));
+        });
+        assert_eq!(read, Err(Stop::Budget));
+        assert!(has_room(2 * ledger::step()));
     }
 
     #[test]
