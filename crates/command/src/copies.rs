@@ -26,6 +26,8 @@ pub enum Copies {
     Once,
     /// Like `Once`, but a key takes over the buffer into which a large value was read.
     OnceButValue,
+    /// Like `Once`, but into a value that is copied when it grows. A transaction may do that to one value again and again.
+    Appended,
     /// The arguments go into the session's list, and into a shared table.
     Twice,
     /// The arguments become a waiter's keys, the command that will serve it, and keys of a shard's table.
@@ -54,6 +56,8 @@ pub struct Need {
     pub copied: usize,
     /// The large value that a key takes over. A replica has to copy it.
     pub taken_over: usize,
+    /// The further copies within a transaction.
+    pub regrown: usize,
     /// The record in the log, if there is a log.
     pub logged: usize,
 }
@@ -69,12 +73,16 @@ impl Need {
 
         let count = match spec.copies {
             Copies::None => return need,
-            Copies::Once | Copies::OnceButValue => 1,
+            Copies::Once | Copies::OnceButValue | Copies::Appended => 1,
             Copies::Twice => 2,
             Copies::Thrice => 3,
         };
         let stored = |arg: &[u8]| class(arg.len()).min(arg.len() + (4 << 10)) + STORED_OVERHEAD;
         need.copied = count * args.iter().skip(1).map(|arg| stored(arg)).sum::<usize>();
+        if spec.copies == Copies::Appended {
+            // The old buffer and the new one both have spare capacity.
+            need.regrown = 2 * need.copied;
+        }
 
         if let Some(large) = large.filter(|_| spec.copies == Copies::OnceButValue) {
             // The name of a key is always copied.

@@ -131,6 +131,6 @@ impl Queued {
     /// The part of the command's `need` that remains when it has run and been freed.
     pub(crate) fn net_need(&self, need: Need) -> Need {
         let freed = self.memory().saturating_sub(need.taken_over);
-        Need { copied: need.copied.saturating_sub(freed), ..need }
+        Need { copied: (need.copied + need.regrown).saturating_sub(freed), regrown: 0, ..need }
     }
 }

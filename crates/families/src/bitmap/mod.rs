@@ -9,9 +9,7 @@
 
 use std::sync::Arc;
 
-use ochre_base::buffer::resize_zeroed;
 use ochre_base::clock::UnixTime;
-use ochre_base::memory;
 use ochre_base::num::parse_i64;
 use ochre_base::token;
 use ochre_command::outcome::{ReplyError, Result};
@@ -21,6 +19,8 @@ use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 use smallvec::SmallVec;
 
+use crate::string::change::pad;
+
 pub mod bits;
 pub mod combine;
 pub mod field;
@@ -28,9 +28,6 @@ pub mod field;
 /// The error for a bit offset that is invalid or exceeds the maximum string length.
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
-/// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
-const SPARE_PART: usize = 4;
-const SPARE_MAX: usize = 1 << 20;
 
 /// Parses a bit offset and checks it against the maximum string length.
 #[inline]
@@ -72,13 +69,7 @@ pub(crate) fn with_bytes_mut<R>(
 
     let db = data.db_mut(key);
     if let Some(large) = db.blob_mut(entry_ref)? {
-        if large.capacity() < len {
-            let spare = (len / SPARE_PART).min(SPARE_MAX);
-            large.reserve_exact(memory::class(len + spare) - large.len());
-        }
-        if large.len() < len {
-            resize_zeroed(large, len);
-        }
+        pad(large, len)?;
         return Ok(change(large));
     }
 

@@ -9,6 +9,7 @@ use ochre_base::buffer::resize_zeroed;
 use ochre_base::memory;
 use ochre_base::token;
 use ochre_command::args::int;
+use ochre_command::copies::Copies;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
@@ -33,6 +34,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))])
     .extent(Extent::Arguments)
+    .copies(Copies::Appended)
     .docs(
         "2.0.0",
         "Appends bytes to a string, and creates the key if needed.",
@@ -42,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("setrange", 4, Flags::WRITE.union(Flags::DENYOOM), Group::String, setrange)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])
         .extent(Extent::Arguments)
+        .copies(Copies::Appended)
         .docs(
             "2.2.0",
             "Overwrites a string from an offset, and pads it with zero bytes if needed.",
@@ -114,6 +117,20 @@ fn within_limit(ctx: &Ctx<'_>, at: usize, len: usize) -> Result<usize> {
         .ok_or(outcome::STRING_TOO_LONG)
 }
 
+/// Pads a large string with zeros to at least `len` bytes.
+pub(crate) fn pad(large: &mut Vec<u8>, len: usize) -> Result {
+    if large.capacity() < len {
+        let capacity = memory::class(len + (len / SPARE_PART).min(SPARE_MAX));
+        // The allocator may move the string, which is then in memory twice.
+        token::reserve(capacity)?;
+        large.reserve_exact(capacity - large.len());
+    }
+    if large.len() < len {
+        resize_zeroed(large, len);
+    }
+    Ok(())
+}
+
 /// Writes `part` at `offset` of the string at `entry_ref`, extending the string if necessary.
 fn overwrite(
     ctx: &mut Ctx<'_>,
@@ -127,13 +144,7 @@ fn overwrite(
 
     let db = ctx.data.db_mut(key);
     if let Some(large) = db.blob_mut(entry_ref)? {
-        if large.capacity() < end {
-            let spare = (end / SPARE_PART).min(SPARE_MAX);
-            large.reserve_exact(memory::class(end + spare) - large.len());
-        }
-        if large.len() < end {
-            resize_zeroed(large, end);
-        }
+        pad(large, end)?;
         large[offset..end].copy_from_slice(part);
         return Ok(());
     }

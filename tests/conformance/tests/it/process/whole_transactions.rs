@@ -64,6 +64,23 @@ fn a_full_cache_runs_a_large_transaction_of_small_commands() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_full_cache_runs_a_transaction_that_lets_one_string_grow() {
+    for (appendonly, count) in [("no", 14), ("yes", 10)] {
+        let Some(server) = full_cache(&["--appendonly", appendonly]) else { return };
+        let part = "v".repeat(1 << 20);
+        let mut request = b"MULTI\r\n".to_vec();
+        (0..count).for_each(|_| push_command(&mut request, &["APPEND", "log", &part]));
+        request.extend_from_slice(b"EXEC\r\n");
+
+        let client = &mut server.client();
+        client.send_raw(&request);
+        assert_whole(&(0..count + 2).map(|_| client.reply()).last().unwrap());
+        assert_peak_below(&server, CONTAINER);
+    }
+}
+
+#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_transaction_that_can_never_fit_runs_nothing_and_evicts_nothing() {
     if !tier::has_from_linux("the size of anonymous memory") {
