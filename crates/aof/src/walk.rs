@@ -294,6 +294,11 @@ impl<R: Read> Walk<R> {
         Ok(true)
     }
 
+    /// The bytes that the incomplete command is known to have.
+    pub fn wanted(&self) -> usize {
+        wanted(&self.bytes, &self.args)
+    }
+
     /// Reads more input into the buffer. Returns false at the end of the file.
     fn refill(&mut self) -> io::Result<bool> {
         self.bytes.drain(..self.to);
@@ -304,7 +309,7 @@ impl<R: Read> Walk<R> {
         let start = self.bytes.len();
         // Double the buffer, so that a large command is reparsed only a few times.
         let mut room = BLOCK.max(start);
-        let lacking = wanted(&self.bytes, &self.args).saturating_sub(start);
+        let lacking = self.wanted().saturating_sub(start);
         let needed = lacking.max(start / 4) + TAIL;
         match self.large {
             _ if lacking.max(start) <= BLOCK => {}

@@ -48,8 +48,8 @@ pub enum LoadError {
     /// A known part of the format that Ochre does not support, with its name.
     #[error("{0} is not supported")]
     LeftOut(&'static str),
-    /// A value does not fit into memory. With it, the data would take at least this many bytes.
-    #[error("a value does not fit into memory: with it, the data needs over {} MB", .0 >> 20)]
+    /// A value does not fit into memory. The loader has asked for this many bytes more.
+    #[error("a value does not fit into memory: it needs over {} MB more", .0 >> 20)]
     NoRoom(usize),
     /// A record is too long to be kept. The reader handles this itself: see [`crate::LongRecords`].
     #[error("a record is too long")]

@@ -13,6 +13,8 @@
 use std::io::Read;
 
 use ochre_base::ledger::{self, holder};
+use ochre_base::memory;
+use ochre_base::token::{self, Budget};
 use ochre_types::module::{
     Corrupt, ModuleAux, ModuleType, ModuleValue, Part, RdbName, module_types,
 };
@@ -129,16 +131,25 @@ fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
 /// Loads the value that comes next, from its ID on.
 pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>> {
     let known = find(input.read_len()?)?;
+    // A loader that builds more than a copy asks as a handler does. RESTORE has a budget already.
+    let budget = (!token::is_stoppable()).then(Budget::of_replay);
     let mut _room = None;
     let value = load_parts(known, || {
         let part = read_part(input)?.ok_or(BROKEN)?;
-        if let (Part::String(bytes), true) = (&part, input.asks) {
-            // The loader copies it.
+        if let Part::String(bytes) = &part
+            && (input.asks || bytes.len() > ledger::step())
+        {
+            // The loader copies it. A short record can have a large string that is compressed.
             _room = None;
             _room = reserve(bytes.len())?;
+            memory::set_largest_growth(0);
         }
         Ok(part)
-    })?;
+    });
+    if budget.is_some() && token::was_denied() {
+        return Err(LoadError::NoRoom(token::lacked()));
+    }
+    let value = value?;
     if input.read_len()? == END { Ok(value) } else { Err(BROKEN) }
 }
 

@@ -9,9 +9,9 @@ use std::io::{ErrorKind, Read};
 
 use ochre_base::buffer::resize_zeroed;
 use ochre_base::ledger::{self, Response, Room};
+use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_base::token;
-use ochre_base::{lzf, memory};
 
 use super::source::{ENVELOPE_BYTES, Source};
 use crate::checksum::Crc64;
@@ -63,7 +63,7 @@ pub(crate) fn reserve(bytes: usize) -> Result<Option<Room>> {
     } else {
         ledger::take_for_load(bytes).ok().map(Some)
     };
-    room.ok_or_else(|| LoadError::NoRoom(memory::counted() + bytes))
+    room.ok_or_else(|| LoadError::NoRoom(bytes))
 }
 
 /// A recording of skipped bytes: see [`Input::keep`].

@@ -33,14 +33,19 @@ pub(crate) struct TooLarge {
 }
 
 impl TooLarge {
-    /// Estimates the size of all data, from the bytes that its first part needs.
-    pub(crate) fn at(engine: &Engine, loaded: usize) -> Self {
+    /// Estimates the size of all data from its first part, with `more` bytes that the next step needs meanwhile.
+    pub(crate) fn at(engine: &Engine, more: usize) -> Self {
+        let limit = ledger::size();
+        let loaded = memory::counted();
         let data = engine.loading.progress().map_or(0, |it| match it.used_memory as usize {
             stated if stated > loaded => stated,
-            _ => (loaded as f64 * it.total_bytes as f64 / it.loaded_bytes.max(1) as f64) as usize,
+            _ => {
+                // A few bytes say nothing about the rest of a file.
+                let sample = it.loaded_bytes.max(limit as u64 / 16);
+                (loaded as f64 * it.total_bytes as f64 / sample as f64) as usize
+            }
         });
-        let needed = container::size_for(data.max(loaded) as u64) as usize;
-        let limit = ledger::size();
+        let needed = container::size_for(data.max(loaded).saturating_add(more) as u64) as usize;
         Self { needed: needed.max(limit + limit / 8), limit }
     }
 }
@@ -70,8 +75,7 @@ impl Destination<'_> {
     /// Takes the room for `bytes` more.
     #[inline]
     pub(crate) fn take(&self, bytes: usize) -> Result<Room, TooLarge> {
-        ledger::take_for_load(bytes)
-            .map_err(|_| TooLarge::at(self.engine, memory::counted() + bytes))
+        ledger::take_for_load(bytes).map_err(|_| TooLarge::at(self.engine, bytes))
     }
 
     /// Runs a whole defragmentation pass. The server's own task does nothing during a load.

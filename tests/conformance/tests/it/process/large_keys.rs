@@ -52,7 +52,7 @@ fn a_key_that_fills_the_container_loads_in_it_and_names_its_size_in_a_smaller_on
         first.client().ok("SAVE");
         first.kill();
 
-        assert_needs(&dir, 40 * MB, &[], 64..110);
+        assert_needs(&dir, 40 * MB, &[], 64..140);
         let second = container(
             CONTAINER,
             &["--enable-debug-command", "yes", "--dir", dir.path().to_str().unwrap()],

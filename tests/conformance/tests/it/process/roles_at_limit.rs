@@ -2,8 +2,9 @@
 //!
 //! `ulimit -m` stands in for the container, as in [`super::pressure`].
 
+use std::io::{BufRead, BufReader};
 use std::ops::Range;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::{wait_for, wait_until};
@@ -173,19 +174,65 @@ pub(super) fn has_swap() -> bool {
 
 /// Starts a server that must exit for lack of memory, and checks the megabytes that it asks for.
 pub(super) fn assert_needs(dir: &TempDir, limit: u64, options: &[&str], expected_mb: Range<u64>) {
-    if has_swap() {
-        return;
+    if !has_swap() {
+        let needed_mb = needed_mb(dir, limit, options).expect("the data does not fit");
+        assert!(expected_mb.contains(&needed_mb), "{needed_mb} MB");
     }
+}
 
+/// The megabytes that a start asks for; `None` if it loads its data.
+fn needed_mb(dir: &TempDir, limit: u64, options: &[&str]) -> Option<u64> {
     let port = free_port().to_string();
     let mut start = Command::new("prlimit");
     start.arg(format!("--rss={limit}")).arg(Program::Ochre.find().unwrap());
     start.args(["--port", &port, "--bind", "127.0.0.1"]).args(options).current_dir(dir.path());
-    let output = start.output().unwrap();
-    let log = String::from_utf8_lossy(&output.stdout);
-    let needed = log.split_once("the server needs about ").unwrap_or_else(|| panic!("{log}")).1;
-    let needed_mb: u64 = needed.split(' ').next().unwrap().parse().unwrap();
-    assert!(!output.status.success() && expected_mb.contains(&needed_mb), "{log}");
+    let mut server = start.stdout(Stdio::piped()).spawn().unwrap();
+
+    let mut log = BufReader::new(server.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let last = log.find(|line| line.contains("needs about") || line.contains("Ready to accept"));
+    let last = last.expect("the start says how it ends");
+    let Some((_, needed)) = last.split_once("the server needs about ") else {
+        server.kill().unwrap();
+        server.wait().unwrap();
+        return None;
+    };
+    assert!(!server.wait().unwrap().success(), "{last}");
+    Some(needed.split(' ').next().unwrap().parse().unwrap())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn the_size_that_a_start_names_for_one_large_value_soon_is_enough() {
+    if !tier::has_from_linux("the size of anonymous memory") || has_swap() {
+        return;
+    }
+    let string = format!("SET key {}", "v".repeat(50_000_000));
+    let zeros = format!("JSON.SET key $ [{}0]", "0,".repeat(999));
+    let fill = format!("JSON.SET key $[*] \"{}\"", "v".repeat(50_000));
+
+    for appendonly in ["no", "yes"] {
+        for lines in [&[&*string][..], &["BF.RESERVE key 0.001 30000000"], &[&zeros, &fill]] {
+            let dir = TempDir::new("one-value");
+            let options = ["--appendonly", appendonly, "--auto-aof-rewrite-percentage", "0"];
+            let mut first = dir.server(&options);
+            let client = &mut first.client();
+            for line in lines {
+                assert_eq!(client.cmd(&Vec::from_iter(line.split(' '))).error(), None);
+            }
+            client.ok("SAVE");
+            first.kill();
+
+            // A second estimate is needed if the value turns out larger than its bytes in the file.
+            let first_mb = needed_mb(&dir, 48 * MB, &options).expect("the value does not fit");
+            let limit = needed_mb(&dir, first_mb * MB, &options).unwrap_or(first_mb) * MB;
+            assert!(limit < 320 * MB, "{} MB for {:.8}", limit / MB, lines[0]);
+
+            let rss = format!("--rss={limit}");
+            let second = dir.run_behind(&["prlimit", &rss], &Program::Ochre, &options);
+            assert_eq!(second.client().integer("EXISTS key"), 1);
+            assert_peak_below(&second, limit);
+        }
+    }
 }
 
 #[test]

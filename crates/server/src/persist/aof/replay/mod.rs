@@ -12,7 +12,7 @@
 use std::io::{ErrorKind, Read};
 
 use ochre_aof::walk::{Large, Step, Walk};
-use ochre_base::ledger;
+use ochre_base::{ledger, token};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::parallel::WINDOW_BYTES;
 use ochre_engine::request::replay::Replay;
@@ -87,7 +87,8 @@ impl Batch {
                     None
                 }
                 Err(error) if error.kind() == ErrorKind::OutOfMemory => {
-                    Some(Err(TooLarge::at(engine, ledger::size()).into()))
+                    // The command is in memory beside the value that it stores.
+                    Some(Err(TooLarge::at(engine, 2 * walk.wanted()).into()))
                 }
                 Err(error) => Some(Err(error.into())),
             };
@@ -146,16 +147,16 @@ pub(super) fn replay<R: Read + Send>(
                 read_next(Large::Waits);
             }
 
+            engine.loading.reached(commands.before + batch.end);
             let room = with_defragmentation(&destination, || destination.take(batch.bytes.len()))?;
             replay.run(&mut std::mem::take(&mut batch.bytes)).map_err(|refusal| {
                 if refusal.lacks_memory() {
-                    return TooLarge::at(engine, ledger::size()).into();
+                    return TooLarge::at(engine, token::lacked().max(ledger::size() / 2)).into();
                 }
                 let offset = batch.offsets.get(refusal.at).copied().unwrap_or(batch.end);
                 ReplayError::Refused { refusal, offset }
             })?;
             drop(room);
-            engine.loading.reached(commands.before + batch.end);
             with_defragmentation(&destination, || destination.keep_limit(batch.end))?;
             if batch.result.is_none() && batch.is_read_alone {
                 read_next(Large::Asks);
