@@ -134,6 +134,6 @@ pub struct Facts {
     /// In a replica: it belongs to a synchronous group, so its promotion can lose no write.
     pub is_in_group: bool,
     /// In a replica: it holds no election by itself, because it follows a synchronous group without belonging
-    /// to it, or may have a part of a transaction.
+    /// to it, or its data is incomplete.
     pub is_unelectable: bool,
 }

@@ -419,7 +419,9 @@ impl Engine {
 
     /// Whether only an operator may promote this replica.
     pub(crate) fn is_unelectable(&self) -> bool {
-        self.group.is_outsider() || self.loading.is_torn()
+        // A first load is likely to succeed, and sentinels remember a priority for seconds.
+        let is_first_load = self.loading.is_on() && self.primary_link.view().failed_syncs == 0;
+        self.group.is_outsider() || (self.loading.is_incomplete() && !is_first_load)
     }
 
     /// Whether the server is shutting down.

@@ -49,7 +49,16 @@ pub const COMMANDS: &[SessionRow] = &[
 
 const UNDER_WAY: ReplyError = ReplyError::fixed("ERR Background save already in progress");
 
+/// Fails if a snapshot would be cancelled at its cut.
+fn check_data(cx: &Context<'_>) -> Result {
+    const INCOMPLETE: ReplyError = ReplyError::fixed(
+        "ERR This replica's data is incomplete, so it is not saved before its next full synchronization",
+    );
+    if cx.engine.loading.is_incomplete() { Err(INCOMPLETE) } else { Ok(()) }
+}
+
 fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    check_data(cx)?;
     let now_s = cx.worker.now.steady_ms.second();
     let claim = cx.engine.saves.try_claim(Work::Save, now_s).ok_or(UNDER_WAY)?;
     // The cause of a failure is only logged, as in Redis and Valkey.
@@ -81,6 +90,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         _ => return Err(SYNTAX),
     }
 
+    check_data(cx)?;
     let Some(claim) = saves.try_claim(Work::BackgroundSave, cx.worker.now.steady_ms.second())
     else {
         if !schedule {
@@ -100,6 +110,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    check_data(cx)?;
     let saves = &cx.engine.saves;
     // Inside a transaction the save is deferred, as in Redis and Valkey, so that it includes the
     // whole transaction.

@@ -307,8 +307,7 @@ pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Repor
 
     // Sentinels of all families promote the replica with the lowest priority above 0.
     let priority = if engine.is_unelectable() { 0 } else { replica.priority };
-    let has_failed_load = engine.loading.is_incomplete() && !engine.loading.is_on();
-    let is_last_resort = (divergence.is_some() || has_failed_load) && priority != 0;
+    let is_last_resort = divergence.is_some() && priority != 0;
     fields!(out,
         SLAVE_PRIORITY: if is_last_resort { i32::MAX as _ } else { priority },
         SLAVE_READ_ONLY: replica.read_only || engine.group.is_on(),

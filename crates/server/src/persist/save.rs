@@ -648,7 +648,7 @@ pub(crate) fn in_background(
 pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
     if engine.loading.is_on() || engine.loading.is_incomplete() {
         // Partially loaded data must not overwrite its source file.
-        log::notice("Not saving: the data is not completely loaded.");
+        log::notice("Not saving: the data is incomplete.");
         return true;
     }
     let configured = !engine.settings().save_points.is_empty();

@@ -134,9 +134,9 @@ fn a_replica_keeps_its_data_if_a_snapshot_has_a_newer_format() {
 }
 
 #[test]
-fn a_replica_that_a_failed_load_has_emptied_is_promoted_last() {
+fn a_replica_that_a_failed_load_has_emptied_is_not_promoted() {
     let replica = resynchronize("disabled", &rdb("0012", &STRING.repeat(2)), "duplicated key");
-    assert_eq!(replica.client().info("replication", "slave_priority"), i32::MAX.to_string());
+    assert_eq!(replica.client().info("replication", "slave_priority"), "0");
 }
 
 /// A long password fills the socket, as unread acknowledgements do after a while.

@@ -124,7 +124,9 @@ fn no_file_has_half_of_a_transaction() {
         let no_rewrite = ["--auto-aof-rewrite-percentage", "0"];
         let [_primary, mut replica] = torn_replica(&[&files[..], &path, &no_rewrite].concat());
 
-        assert!(replica.client().line("SAVE").error().is_some());
+        for line in ["SAVE", "BGSAVE", "BGREWRITEAOF"] {
+            assert!(replica.client().shown(line).contains("data is incomplete"), "{line}");
+        }
         replica.signal("-TERM");
         assert_eq!(replica.await_exit(), Some(0));
         assert_eq!(dir.server(&files).client().integer("EXISTS debit credit"), expected);
