@@ -63,7 +63,7 @@ pub(crate) fn reserve(bytes: usize) -> Result<Option<Room>> {
     } else {
         ledger::take_for_load(bytes).ok().map(Some)
     };
-    room.ok_or_else(|| LoadError::NoRoom(bytes))
+    room.ok_or(LoadError::NoRoom(bytes))
 }
 
 /// A recording of skipped bytes: see [`Input::keep`].
