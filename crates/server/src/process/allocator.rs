@@ -33,8 +33,9 @@ const SPARSE: usize = 16;
 /// a block has pages of its own, and filling them takes much longer than that arena's lock.
 const SHARED_FROM: usize = 16 << 10;
 
-/// The size above which the ledger learns of a block, in bytes. Smaller ones mostly reuse freed ones.
-const WATCHED_FROM: usize = 1 << 10;
+/// The size above which the ledger learns of a block, in bytes. Smaller values are stored in the pages of an
+/// arena, so the ledger learns of all data. Freed blocks are no relief, because they may belong to another thread.
+const WATCHED_FROM: usize = 512;
 
 /// Whether [`Allocator`] is known to be the global allocator. Set by the first call that bypasses
 /// the thread cache.
