@@ -6,8 +6,9 @@ use std::time::Duration;
 use ochre_base::buffer::resize_zeroed;
 use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
+use ochre_base::token;
 use ochre_command::args::is;
-use ochre_command::outcome::{NO_SUCH_KEY, NOT_INTEGER, SYNTAX};
+use ochre_command::outcome::{NO_SUCH_KEY, NOT_INTEGER, OVER_BUDGET, SYNTAX};
 use ochre_command::spec::{Flags, Group, Special};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
@@ -581,6 +582,10 @@ fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let mut value = format!("value:{n}").into_bytes();
         if let Some(size) = size {
             resize_zeroed(&mut value, size.min(string_max));
+        }
+
+        if !token::demand(name.len() + value.len()) {
+            return Err(OVER_BUDGET);
         }
 
         let key = Key::new(&name);
