@@ -158,7 +158,7 @@ impl Books {
         own.is_restartable = request.is_restartable;
 
         let lack = balance.lack(request.wanted, request.priority as usize);
-        let lent: usize = self.others(id).map(|it| it.total).sum();
+        let lent = self.lent_beside(id);
         let stalled = self.time_without_progress(index, lack, lent, now);
         let verdict = self.verdict(index, request, balance, stalled);
 
@@ -181,6 +181,11 @@ impl Books {
             self.stalled_buffers = Some(balance.buffers);
         }
         verdict
+    }
+
+    /// The bytes of all other loans.
+    pub(super) fn lent_beside(&self, id: Id) -> usize {
+        self.others(id).map(|it| it.total).sum()
     }
 
     fn others(&self, id: Id) -> impl Iterator<Item = &Borrower> + Clone {
