@@ -241,7 +241,7 @@ const OPEN_SLOTS: &str = "
     0 GET {hello}a
     1 GET {hello}a
     1 GET {hello}b
-    @until MOVED 2 GET {hello}a
+    @until <port1> 2 GET {hello}a
     2 GET {hello}a
 ";
 

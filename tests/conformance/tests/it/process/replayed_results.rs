@@ -7,6 +7,7 @@ use super::pressure::{MB, set_limit};
 use super::roles_at_limit::{
     assert_goes_on, assert_needs, await_copy, await_stop, group, has_swap, small_replica,
 };
+use crate::support::has_complete_aof;
 
 const TRANSACTION: &str = "MULTI; SET debit 1; ZUNIONSTORE result 1 set; SET credit 1; EXEC";
 
@@ -52,6 +53,10 @@ fn read_until_refused(replica: &Server) {
 /// A primary, and its replica that has stopped within [`TRANSACTION`].
 fn torn_replica(options: &[&str]) -> [Server; 2] {
     let pair = small_replica(options);
+    // A server refuses to exit while it writes its first AOF.
+    if options.windows(2).any(|it| it == ["--appendonly", "yes"]) {
+        wait_until("the AOF is on", || has_complete_aof(&mut pair[1].client()));
+    }
     let writer = &mut pair[0].client();
     store_set(writer);
     wait_until("the set has arrived", || writer.integer("WAIT 1 100") == 1);
