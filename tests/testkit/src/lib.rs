@@ -5,6 +5,7 @@
 //! * `access`: passwords, which all servers ask for and all clients know by default;
 //! * [`dir`]: a directory for the files of one test, which outlives its servers;
 //! * [`cgroup`]: a memory control group, in which the kernel can kill a server;
+//! * [`resident`]: the peak of a server's resident memory;
 //! * [`port`]: ports that no earlier server of this process has had;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
@@ -34,6 +35,7 @@ pub mod model;
 pub mod oracle;
 pub mod port;
 pub mod raw;
+pub mod resident;
 pub mod sample;
 pub mod scenario;
 pub mod server;

@@ -21,6 +21,7 @@ use crate::access::{self, Access};
 use crate::child::Child;
 use crate::port::free_port;
 use crate::raw::{Client, TIMEOUT};
+use crate::resident::Resident;
 use crate::tier;
 use crate::time::{Instant, sleep};
 use std::fs::{self, File};
@@ -166,6 +167,7 @@ pub fn in_path(name: &str) -> Option<PathBuf> {
 pub struct Server {
     name: String,
     child: Child,
+    resident: Resident,
     port: u16,
     dir: PathBuf,
 }
@@ -243,7 +245,8 @@ impl Server {
         access::note(port, Access { owner: Some(dir.clone()), ..access });
         let child =
             Child::spawn(command.current_dir(&dir), log).map_err(|e| text("cannot run it", e))?;
-        let mut server = Server { name: program.name(), child, port, dir };
+        let resident = Resident::watch(child.id());
+        let mut server = Server { name: program.name(), child, resident, port, dir };
         server.await_answer()?;
         Ok(server)
     }
@@ -305,6 +308,11 @@ impl Server {
     /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// The process' resident memory.
+    pub fn resident(&self) -> &Resident {
+        &self.resident
     }
 
     /// The server's working directory.

@@ -6,23 +6,6 @@ use std::process::Command;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
 
-/// The highest resident memory of a server so far, in bytes.
-pub(crate) fn resident_peak(server: &Server) -> u64 {
-    status_bytes(server, "VmHWM:")
-}
-
-/// Like [`resident_peak`], without the pages of the program's files. A container can drop those, and a
-/// development build has more.
-pub(crate) fn anonymous_peak(server: &Server) -> u64 {
-    resident_peak(server).saturating_sub(status_bytes(server, "RssFile:"))
-}
-
-fn status_bytes(server: &Server, field: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
-    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
-}
-
 /// Starts Ochre with the DEBUG command enabled.
 pub(crate) fn debug_server(options: &[&str]) -> Server {
     Server::ochre(&[&["--enable-debug-command", "yes"], options].concat())

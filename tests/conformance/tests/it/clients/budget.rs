@@ -7,8 +7,6 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::sample::{self, Choices};
 use ochre_testkit::{Client, Server, Value, line};
 
-use crate::support::resident_peak;
-
 const MB: u64 = 1 << 20;
 
 /// The bytes that count towards `maxmemory`.
@@ -226,7 +224,7 @@ fn a_small_request_cannot_take_much_memory() {
         client.line("COMMAND DOCS");
     }
     assert!(client.shown("EXEC").starts_with("(err) EXECABORT"));
-    assert!(resident_peak(&server) < 250 * MB, "{} MB", resident_peak(&server) / MB);
+    assert!(server.resident().peak() < 250 * MB, "{} MB", server.resident().peak() / MB);
 }
 
 #[test]

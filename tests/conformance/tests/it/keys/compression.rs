@@ -5,7 +5,6 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
 
 use crate::replication::replica::ochre;
-use crate::support::anonymous_peak;
 use crate::{PrintSeed, seed};
 
 const ON: [&str; 2] = ["--value-compression", "yes"];
@@ -172,7 +171,7 @@ fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
     };
     let check = |name: &str, server: &Server| {
         assert_eq!(server.client().line("DEBUG DIGEST"), digest, "{name}");
-        let peak = anonymous_peak(server);
+        let peak = server.resident().anonymous_peak();
         println!(
             "{name}: at most {} MB resident for {} bytes",
             peak >> 20,

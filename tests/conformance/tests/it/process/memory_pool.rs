@@ -6,8 +6,6 @@ use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
-use crate::support::anonymous_peak;
-
 const MB: u64 = 1 << 20;
 const LIMIT: u64 = 256 * MB;
 const LIMITED: &[&str] = &["prlimit", "--rss=268435456"];
@@ -21,7 +19,7 @@ fn container(options: &[&str]) -> Server {
 
 #[track_caller]
 fn assert_peak_below(server: &Server, bytes: u64) {
-    let peak = anonymous_peak(server);
+    let peak = server.resident().anonymous_peak();
     println!("peak resident memory: {} MB", peak / MB);
     assert!(peak < bytes);
 }
@@ -61,7 +59,7 @@ fn a_transaction_drains_a_large_list_and_its_reply_costs_its_size_once() {
     let server = container(&[]);
     let client = &mut server.client();
     fill_list(client, 7000);
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     queue(client, &["LRANGE q 0 -1", "DEL q"]);
     assert_whole_list(&client.line("EXEC").items().unwrap()[0], 7000);
@@ -168,7 +166,7 @@ fn the_reply_for_a_blocked_client_costs_its_size_once() {
     let server = container(&[]);
     let [client, waiter] = &mut [server.client(), server.client()];
     fill_list(client, 9000);
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     waiter.send(&["BLMPOP", "0", "1", "ready", "LEFT", "COUNT", "9000"]);
     wait_until("the client is blocked", || client.info("clients", "blocked_clients") == "1");
@@ -350,7 +348,7 @@ fn building_an_index_obeys_maxmemory() {
     for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
         let server = server_with_vectors(policy);
         let client = &mut server.client();
-        let before = anonymous_peak(&server);
+        let before = server.resident().anonymous_peak();
 
         queue_indexes(client);
         client.line("EXEC");
@@ -390,7 +388,7 @@ fn building_an_index_stays_paused_while_a_slow_command_holds_all_shards() {
 fn building_an_index_pauses_while_eviction_is_suspended() {
     let server = server_with_vectors("allkeys-lru");
     let client = &mut server.client();
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     queue_indexes(client);
     client.line("CLIENT PAUSE 600000 WRITE");

@@ -10,8 +10,6 @@ use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, Value, tier};
 
-use crate::support::anonymous_peak;
-
 pub(super) const MB: u64 = 1 << 20;
 /// The container that the documentation gives for a `maxmemory` of 48 MB.
 pub(super) const CONTAINER: u64 = 78 * MB;
@@ -73,7 +71,7 @@ fn encoded_set(key: &str, bytes: u64) -> Vec<u8> {
 
 #[track_caller]
 pub(super) fn assert_peak_below(server: &Server, bytes: u64) {
-    let peak = anonymous_peak(server);
+    let peak = server.resident().anonymous_peak();
     assert!(peak < bytes, "a peak of {} MB", peak / MB);
 }
 
@@ -144,7 +142,7 @@ fn store_noise(server: &Server, count: usize, words: impl Fn(&str) -> Vec<&str>)
         command.push(&value);
         assert_eq!(client.cmd(&command).error(), None);
     }
-    anonymous_peak(server)
+    server.resident().anonymous_peak()
 }
 
 #[test]
@@ -194,7 +192,7 @@ fn dump_takes_no_more_memory_than_it_has_reserved() {
 fn a_transaction_does_not_copy_a_large_string() {
     let server = Server::ochre(&[]);
     let client = &mut server.client();
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     client.send_raw(
         &[b"MULTI\r\n", &encoded_set("k", 30 * MB)[..], b"STRLEN k\r\nEXEC\r\n"].concat(),
@@ -220,13 +218,15 @@ fn a_raised_limit_counts_at_once() {
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn the_buffer_of_an_announced_value_is_resident_at_once() {
     let server = Server::ochre(&[]);
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     let mut senders = [(); 8].map(|()| server.client());
     for sender in &mut senders {
         sender.send_raw(&encoded_set("k", 5 * MB)[..100]);
     }
-    wait_until("the buffers are resident", || anonymous_peak(&server) > before + 30 * MB);
+    wait_until("the buffers are resident", || {
+        server.resident().anonymous_peak() > before + 30 * MB
+    });
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn one_pipeline_cannot_pass_maxmemory_clients() {
     let server = Server::ochre(&["--maxmemory-clients", "20mb"]);
     let client = &mut server.client();
     fill_list(client);
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     let mut greedy = server.client();
     greedy.send_raw("LRANGE q 0 -1\r\n".repeat(400).as_bytes());
@@ -388,7 +388,7 @@ fn one_message_to_many_subscribers_cannot_pass_maxmemory_clients() {
     for subscriber in &mut subscribers {
         subscriber.line("SUBSCRIBE news");
     }
-    let before = anonymous_peak(&server);
+    let before = server.resident().anonymous_peak();
 
     client.cmd(&["PUBLISH", "news", &"m".repeat(8 << 20)]);
     wait_until("some are evicted", || client.stat("evicted_clients") > 20);
