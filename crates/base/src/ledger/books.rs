@@ -4,7 +4,8 @@
 //! **Loans** are the memory of running commands. Redis runs one command at a time, so each has all free
 //! memory. To let the same commands succeed here, the first of these rules that applies decides:
 //!
-//! 1. A request that would not fit even if all others gave way is refused.
+//! 1. A request that would not fit even if all others gave way is refused. If freed pages could make up the
+//!    difference, it first waits for [`SETTLING`], because the kernel still charges them for a moment.
 //! 2. A command that another has preempted restarts.
 //! 3. A request that fits is granted to the largest loan, and to the others within a quarter of the memory.
 //! 4. A command without an effect restarts, unless it is the largest and can preempt all others.
@@ -23,6 +24,8 @@ use super::ladder::Balance;
 
 /// The longest wait without progress.
 pub const PATIENCE: Duration = Duration::from_secs(1);
+/// The time within which freed pages have left the process. A purge skips those that another thread is purging.
+const SETTLING: Duration = Duration::from_millis(100);
 /// The longest time that a round of eviction gets to take effect.
 const ROUND: Duration = Duration::from_secs(2);
 /// Steps that a round evicts beyond the lack, because a few scattered keys free no page.
@@ -68,6 +71,8 @@ pub(super) struct Books {
     signs_of_life: u64,
     /// The bytes of the buffers for which a command has last waited in vain.
     stalled_buffers: Option<usize>,
+    /// The overhead that has last outlived [`SETTLING`], and so holds no freed pages.
+    settled_overhead: Option<usize>,
     /// Number of claims that wait.
     claims: usize,
     round: Option<Round>,
@@ -83,6 +88,8 @@ struct Borrower {
     is_restartable: bool,
     is_preempted: bool,
     progress: Option<Progress>,
+    /// The time since which only freed pages could let its request fit.
+    settling_since: Option<Duration>,
 }
 
 /// The last progress of a waiting borrower.
@@ -120,8 +127,14 @@ impl Books {
     /// Begins the loan of a command that has been promised `total` bytes.
     pub(super) fn lend(&mut self, total: usize) -> Id {
         let id = self.next_id();
-        let borrower =
-            Borrower { id, total, is_restartable: false, is_preempted: false, progress: None };
+        let borrower = Borrower {
+            id,
+            total,
+            is_restartable: false,
+            is_preempted: false,
+            progress: None,
+            settling_since: None,
+        };
         self.borrowers.push(borrower);
         id
     }
@@ -158,9 +171,16 @@ impl Books {
         own.is_restartable = request.is_restartable;
 
         let lack = balance.lack(request.wanted, request.priority as usize);
-        let lent = self.lent_beside(id);
+        let lent: usize = self.others(id).map(|it| it.total).sum();
         let stalled = self.time_without_progress(index, lack, lent, now);
-        let verdict = self.verdict(index, request, balance, stalled);
+        // A reply outlives its loan, until its connection declares it at the end of the turn.
+        let running = lent.max(balance.commands.saturating_sub(request.held + balance.step));
+        let excess = lack.saturating_sub(running + balance.promised + balance.buffers);
+        let verdict = if self.is_hopeless(index, excess, balance, now) {
+            Verdict::Deny(Denial::Exhausted)
+        } else {
+            self.verdict(index, request, balance, stalled)
+        };
 
         let is_overdue = verdict == Verdict::Wait && stalled >= PATIENCE;
         self.set_overdue(id, if is_overdue { lack } else { 0 });
@@ -173,6 +193,7 @@ impl Books {
 
         let own = &mut self.borrowers[index];
         own.progress = None;
+        own.settling_since = None;
         own.is_preempted = verdict == Verdict::Deny(Denial::Preempted);
         if verdict == Verdict::Grant {
             own.total = own.total.saturating_add(request.wanted);
@@ -181,11 +202,6 @@ impl Books {
             self.stalled_buffers = Some(balance.buffers);
         }
         verdict
-    }
-
-    /// The bytes of all other loans.
-    pub(super) fn lent_beside(&self, id: Id) -> usize {
-        self.others(id).map(|it| it.total).sum()
     }
 
     fn others(&self, id: Id) -> impl Iterator<Item = &Borrower> + Clone {
@@ -207,6 +223,30 @@ impl Books {
         now - progress.get_or_insert(Progress { at: now, lack, signs_of_life }).at
     }
 
+    /// Whether rule 1 refuses a request that would lack `excess` bytes after all others have given way.
+    fn is_hopeless(
+        &mut self,
+        index: usize,
+        excess: usize,
+        balance: &Balance,
+        now: Duration,
+    ) -> bool {
+        let since = &mut self.borrowers[index].settling_since;
+        if excess == 0 {
+            *since = None;
+            return false;
+        }
+        if excess > balance.overhead || is_near(self.settled_overhead, balance.overhead, balance) {
+            return true;
+        }
+
+        let has_settled = now >= *since.get_or_insert(now) + SETTLING;
+        if has_settled {
+            self.settled_overhead = Some(balance.overhead);
+        }
+        has_settled
+    }
+
     fn verdict(
         &self,
         index: usize,
@@ -218,9 +258,6 @@ impl Books {
         let mut others = self.others(own.id);
         let lent: usize = others.clone().map(|it| it.total).sum();
         let lack = balance.lack(request.wanted, request.priority as usize);
-        if lack > lent + balance.promised + balance.buffers {
-            return Verdict::Deny(Denial::Exhausted);
-        }
         if own.is_preempted && request.is_restartable {
             return Verdict::Deny(Denial::Preempted);
         }
@@ -241,10 +278,11 @@ impl Books {
             return Verdict::Deny(Denial::Preempted);
         }
 
-        let is_known = |buffers: usize| buffers.abs_diff(balance.buffers) < balance.step;
         let patience = match request.priority {
             Priority::High => 2 * PATIENCE,
-            _ if lack > lent && self.stalled_buffers.is_some_and(is_known) => Duration::ZERO,
+            _ if lack > lent && is_near(self.stalled_buffers, balance.buffers, balance) => {
+                Duration::ZERO
+            }
             _ => PATIENCE,
         };
         if stalled < patience { Verdict::Wait } else { Verdict::Deny(Denial::Exhausted) }
@@ -312,6 +350,11 @@ impl Books {
     pub(super) fn overdue(&self) -> usize {
         self.overdue.iter().map(|(_, lack)| *lack).max().unwrap_or(0)
     }
+}
+
+/// Whether `bytes` are within a step of a `known` figure.
+fn is_near(known: Option<usize>, bytes: usize, balance: &Balance) -> bool {
+    known.is_some_and(|known| known.abs_diff(bytes) < balance.step)
 }
 
 #[cfg(test)]
@@ -413,6 +456,32 @@ mod tests {
         assert_eq!(decide(8, 38, 2 * PATIENCE), EXHAUSTED, "the progress is too slow");
         assert_eq!(decide(8, 38, 2 * PATIENCE), EXHAUSTED, "the stall is known");
         assert_eq!(decide(6, 36, 2 * PATIENCE), Verdict::Wait);
+    }
+
+    #[test]
+    fn a_read_waits_for_a_reply_that_has_left_its_loan() {
+        let mut books = Books::default();
+        let loan = books.lend(0);
+        let balance = Balance { step: 1, free: 16, commands: 56, ..Balance::default() };
+        let mut decide =
+            |lack| books.decide(loan, request(Priority::Low, 5, lack), &balance, START);
+        assert_eq!([decide(50), decide(51)], [Verdict::Wait, EXHAUSTED]);
+    }
+
+    #[test]
+    fn a_refusal_does_not_rest_on_pages_that_have_just_been_freed() {
+        let mut books = Books::default();
+        let loan = books.lend(0);
+        let mut decide = |wanted, overhead: usize, now| {
+            let balance = Balance { step: 1, overhead, ..free(66 - overhead) };
+            books.decide(loan, request(Priority::Low, 0, wanted), &balance, now)
+        };
+        assert_eq!(decide(51, 10, START), EXHAUSTED, "it exceeds even the count");
+        assert_eq!(decide(45, 10, START), Verdict::Wait);
+        assert_eq!(decide(45, 10, SETTLING), EXHAUSTED, "the overhead has stayed");
+        assert_eq!(decide(45, 10, SETTLING), EXHAUSTED, "the overhead is known");
+        assert_eq!(decide(40, 30, SETTLING), Verdict::Wait);
+        assert_eq!(decide(40, 10, 2 * SETTLING), Verdict::Grant);
     }
 
     #[test]

@@ -71,6 +71,10 @@ pub(super) struct Balance {
     pub(super) promised: usize,
     /// The bytes that count against `maxmemory`.
     pub(super) data: usize,
+    /// The bytes that running commands have allocated, with the replies that no connection has declared yet.
+    pub(super) commands: usize,
+    /// The bytes that the kernel charges beyond the allocator's count: fragmentation, and freed pages.
+    pub(super) overhead: usize,
     /// The bytes that holders other than the data and the commands can give back.
     pub(super) buffers: usize,
     /// The part of `buffers` that comes back by itself.

@@ -9,7 +9,7 @@ use ochre_os::time::monotonic;
 
 use super::books::{Denial, Id, Request, Verdict};
 use super::sheet::{promise, sheet};
-use super::{LEDGER, bytes, change_books, holder, measure_for, publish};
+use super::{LEDGER, change_books, measure_for, publish};
 
 /// The time between two measurements of a waiting command. The allocator wakes nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
@@ -54,9 +54,6 @@ impl Loan {
             let mut balance = sheet.balance();
             balance.free += promised as i64;
             balance.promised = balance.promised.saturating_sub(promised);
-            // A reply outlives its loan, and becomes its connection's buffer only at the end of the turn.
-            let lent = request.held + books.lent_beside(self.0);
-            balance.buffers += bytes::<holder::Commands>().saturating_sub(lent + balance.step);
             let verdict = books.decide(self.0, request, &balance, now);
             publish(&books);
 

@@ -175,9 +175,7 @@ pub fn bytes<H: Holder>() -> usize {
 fn bytes_of(index: usize) -> usize {
     match index {
         holder::Data::INDEX => memory::counted(),
-        holder::Commands::INDEX => {
-            memory::used().saturating_sub(memory::counted() + memory::uncounted())
-        }
+        holder::Commands::INDEX => sheet().balance().commands,
         _ => memory::held(index),
     }
 }
@@ -351,7 +349,7 @@ fn take_measured(bytes: usize, steps: usize) -> Result<Room, Lack> {
     let balance = sheet.balance();
     if let lack @ 1.. = balance.lack(bytes, steps) {
         // Some buffers always remain, so a wait for the last of them would be in vain.
-        let others = balance.buffers + balance.promised + self::bytes::<holder::Commands>();
+        let others = balance.buffers + balance.promised + balance.commands;
         let returnable = others.saturating_sub(2 * balance.step);
         return Err(Lack { bytes: lack, returnable, is_small });
     }

@@ -175,8 +175,9 @@ impl Sheet {
     pub(super) fn balance(&self) -> Balance {
         // A promise shrinks after the allocation. So in this order no byte is missed.
         let promised = self.promised.load(SeqCst);
-        let taken = memory::used().saturating_add(promised) as i64;
-        let capacity = self.capacity.load(Relaxed).min(i64::MAX as usize / 2) as i64;
+        let used = memory::used();
+        let data = memory::counted();
+        let capacity = self.capacity.load(Relaxed);
         let held = |relief| {
             let rows = (0..ROWS.len()).filter(|index| ROWS[*index].relief == relief);
             rows.map(memory::held).sum::<usize>()
@@ -185,9 +186,11 @@ impl Sheet {
         let (returning, droppable) = (held(Relief::Itself), held(Relief::Drop));
         Balance {
             step: self.published.step.load(Relaxed),
-            free: capacity - taken,
+            free: capacity.min(i64::MAX as usize / 2) as i64 - used.saturating_add(promised) as i64,
             promised,
-            data: memory::counted(),
+            data,
+            commands: used.saturating_sub(data + memory::uncounted()),
+            overhead: self.ceiling.load(Relaxed).saturating_sub(capacity),
             buffers: returning + droppable + held(Relief::StopReading),
             returning,
             droppable,

@@ -34,7 +34,8 @@ const SPARSE: usize = 16;
 const SHARED_FROM: usize = 16 << 10;
 
 /// The size above which the ledger learns of a block, in bytes. Smaller values are stored in the pages of an
-/// arena, so the ledger learns of all data. Freed blocks are no relief, because they may belong to another thread.
+/// arena, which it sees. Other small blocks show in its next measurement. Freed blocks are no relief, because
+/// they may belong to another thread.
 const WATCHED_FROM: usize = 512;
 
 /// Whether [`Allocator`] is known to be the global allocator. Set by the first call that bypasses

@@ -126,7 +126,7 @@ fn migrate_copies_a_value_once_and_keeps_one_that_it_cannot_copy() {
 
     assert!(client.shown(&migrate).contains("not enough memory to send a key"));
     client.ok("LTRIM large 0 1399");
-    // Another thread may still be returning the pages, and MIGRATE does not wait for them.
+    // MIGRATE does not wait for memory, and the kernel may charge freed pages for a moment.
     wait_until("the smaller key moves", || client.shown(&migrate) == "OK");
     assert_eq!(target.client().integer("LLEN large"), 1400);
     assert_peak_below(&source, CONTAINER);
