@@ -25,13 +25,15 @@ impl Resident {
         let (watching, ended) = channel();
         let file_peak = Arc::new(AtomicU64::new(0));
         let sampled = Arc::clone(&file_peak);
-        std::thread::spawn(move || {
+        let sample = move || {
             while ended.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout)
                 && let Some(bytes) = status_bytes(pid, "RssFile:")
             {
                 sampled.fetch_max(bytes, Relaxed);
             }
-        });
+        };
+        let thread = std::thread::Builder::new().name("resident".into());
+        thread.spawn(sample).expect("a test can start a thread");
         Self { pid, file_peak, _watching: watching }
     }
 
