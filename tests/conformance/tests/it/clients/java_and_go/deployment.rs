@@ -27,7 +27,7 @@ enum Servers {
     /// The first server is the primary.
     Sentinel(Vec<Server>, Vec<Watcher>),
     /// Nodes with `sentinel-port`, which the programs take for sentinels.
-    Trio(Trio),
+    Trio(Box<Trio>),
     Cluster(Cluster),
 }
 
@@ -127,7 +127,7 @@ impl Deployment {
 
         await_leader(&trio.servers.each_ref());
         let ports = trio.sentinel_ports.to_vec();
-        Self { topology: Topology::Sentinel, servers: Servers::Trio(trio), ports, tls }
+        Self { topology: Topology::Sentinel, servers: Servers::Trio(Box::new(trio)), ports, tls }
     }
 
     pub(super) fn start(program: &Program, topology: Topology, is_secure: bool) -> Self {
