@@ -249,10 +249,12 @@ impl Socket {
                 Ok(recv(socket, spare_capacity(bytes), RecvFlags::empty())?.0)
             }
             Resource::Simulated(simulation, id) => {
-                let mut block = vec![0; bytes.capacity() - bytes.len()];
-                let read = simulation.receive(*id, &mut block)?;
-                bytes.extend_from_slice(&block[..read]);
-                Ok(read)
+                // A second buffer would count as the memory of the simulated process.
+                let len = bytes.len();
+                bytes.resize(bytes.capacity(), 0);
+                let read = simulation.receive(*id, &mut bytes[len..]);
+                bytes.truncate(len + read.as_ref().map_or(0, |read| *read));
+                read
             }
         }
     }
