@@ -179,6 +179,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} holds much memory that eviction cannot free'
           description: *next
+      - alert: OchreColdFile
+        expr: ochre_finding_level{rule="cold-file"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a file of cold values that fails or is almost full'
+          description: *next
       - alert: OchreFragmentation
         expr: ochre_finding_level{rule="fragmentation"} > 0
         for: 15m

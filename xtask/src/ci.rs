@@ -99,6 +99,7 @@ const SECOND_TIER: &[Stage] = &[
         steps: &[
             step("peers", "all tests of the whole server, with real Redis and Valkey", peers),
             step("no-default-user", "files and links with the default user off", no_default_user),
+            step("cold", "the commands' tests with every value cold after every command", cold),
             step("upgrade", "from the last release and back, pod by pod; needs root", upgrade),
         ],
     },
@@ -145,6 +146,11 @@ const SECOND_TIER: &[Stage] = &[
             step("seeds", "a thousand seeds, each run twice", |_| {
                 simulate(&["--from=0", "--count=1000", "--twice"])
             }),
+            step(
+                "cold-seeds",
+                "seeds with maxdisk, on a disk that is late, fails and damages",
+                |_| simulate(&["--cold", "--from=1000", "--count=200"]),
+            ),
             step("kubernetes", "seeds with new addresses, slow links and damaged files", |_| {
                 simulate(&["--kubernetes", "--from=0", "--count=300"])
             }),
@@ -523,6 +529,37 @@ fn no_default_user(tally: &mut Tally) -> Result<()> {
     count_tests(tests.env("OCHRE_DEFAULT_USER", "off"), tally)
 }
 
+/// The other subjects start from files or on the test disk, or measure memory.
+fn cold(tally: &mut Tally) -> Result<()> {
+    const SUBJECTS: &[&str] =
+        &["clients::", "concurrency::", "keys::", "modules::", "newer::", "scripts::", "types::"];
+    const SKIPPED: &[&str] = &[
+        // These set the limits themselves, and expect keys to be evicted, compressed or refused.
+        "concurrency::order::one_moment::a_transaction_in_a_full_cache",
+        "keys::cold::",
+        "keys::compression::",
+        "keys::eviction::",
+        "keys::import_mode::import_mode_evicts_no_key",
+        "newer::bless::no_policy_evicts",
+        // The mode needs DEBUG, and these expect it to be refused.
+        "clients::acl::permissions::command_and_key_permissions",
+        "types::stream::adding_and_reading",
+        "types::stream::block_boundaries",
+        "types::stream::deleting_and_trimming",
+        // These have a password that the client which sets the mode does not know.
+        "clients::connection::replies_before_authentication",
+        "clients::connection::requirepass_and_auth",
+        "clients::protocol::limits_before_authentication",
+        "concurrency::administration::output_before_the_login",
+        "keys::migrate::an_error_of_the_target",
+        "keys::migrate::migrate_logs_in",
+    ];
+    Optimized.build_server()?;
+    let (programs, steps) = ("--test conformance", &[PLAIN]);
+    let selection = Selection { profile: Optimized, programs, steps, words: SUBJECTS };
+    count_tests(selection.command_without(SKIPPED)?.env("OCHRE_COLD", "always"), tally)
+}
+
 /// Leaves out each fsync in turn, and demands that a test notices.
 fn syncs(tally: &mut Tally) -> Result<()> {
     const POWER_CUTS: &str = "persistence::power_cut::";
@@ -563,7 +600,8 @@ fn packaged_server() -> Result<PathBuf> {
 /// another compiler profile and another C library than the one that all other steps test.
 pub(crate) fn test_shipped(server: &Path) -> Result<()> {
     /// These tests replace the server's disk, which only a build with debug assertions allows.
-    const ON_TEST_DISK: &[&str] = &["persistence::power_cut::", "persistence::failing_disk::"];
+    const ON_TEST_DISK: &[&str] =
+        &["persistence::power_cut::", "persistence::failing_disk::", "persistence::cold_disk::"];
 
     let mut report = Report::default();
     report.stage("shipped", |tally| {

@@ -21,7 +21,6 @@ use ochre_config::{Config, Environment, Settings};
 use ochre_keyspace::compression::{Compressed, Dictionary, SHORT_MAX};
 use ochre_keyspace::curve::Use;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, TakenValue, Text};
-pub use ochre_keyspace::detach::type_of;
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -328,7 +327,7 @@ impl<'a> Data<'a> {
     /// The type of the key at `entry_ref`.
     pub fn type_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Type {
         let db = self.db_of(key);
-        type_of(&db.stored(&db.entry(entry_ref)))
+        db.type_of(&db.entry(entry_ref))
     }
 
     /// Reads the string at `key`. Returns `None` if absent, or WRONGTYPE for another type. O(1).
@@ -367,7 +366,7 @@ impl<'a> Data<'a> {
     #[inline(always)]
     fn stored_at(&mut self, key: Key<'_>, entry_ref: EntryRef) -> Stored<'_> {
         let db = self.locked.db(self.db, key);
-        db.stored(&db.entry(entry_ref)).readable(&mut self.work.decompressed)
+        db.hot(&db.entry(entry_ref)).readable(&mut self.work.decompressed)
     }
 
     /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
@@ -377,7 +376,7 @@ impl<'a> Data<'a> {
         let db = self.locked.db(self.db, key);
         let entry = db.entry(db.find(key)?);
         let live = entry.is_live(self.env.expiry_now);
-        live.then(|| db.stored(&entry))
+        live.then(|| db.hot(&entry))
     }
 
     /// Edits the collection at `key`. If the key is missing, `create` makes the value; without
@@ -413,7 +412,8 @@ impl<'a> Data<'a> {
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
         let dictionary = match db.entry(entry_ref).kind {
-            Kind::Bytes | Kind::RawBytes | Kind::Int => return Err(WRONG_TYPE),
+            // Only a key that the command does not name can be cold, and only a string.
+            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Cold => return Err(WRONG_TYPE),
             Kind::Compressed => Some(decompress_hash(db, key, entry_ref)?),
             _ => None,
         };
@@ -711,7 +711,7 @@ impl<'a> Data<'a> {
 /// Makes a compressed hash raw for an edit, and returns its dictionary. Fails for a string.
 #[inline(never)]
 fn decompress_hash(db: &mut Db, key: Key<'_>, entry_ref: EntryRef) -> Result<Arc<Dictionary>> {
-    let dictionary = match db.stored(&db.entry(entry_ref)) {
+    let dictionary = match db.hot(&db.entry(entry_ref)) {
         Stored::Compressed(value) if Kind::inside(value) != Kind::Bytes => {
             Arc::clone(value.dictionary)
         }

@@ -21,7 +21,7 @@ pub fn each_key(
             visit(at, flags);
         }
         if let Some(at) = destination {
-            visit(at, KeyFlags::OW | KeyFlags::UPDATE);
+            visit(at, KeyFlags::REPLACES);
         }
         return true;
     }

@@ -8,6 +8,7 @@
 
 mod access;
 pub mod args;
+pub mod cold;
 pub mod copies;
 pub mod ctx;
 pub mod data;

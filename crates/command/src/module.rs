@@ -11,6 +11,7 @@ use ochre_base::clock::SteadyTime;
 use ochre_keyspace::db::{Key, NewValue, Stored};
 use ochre_keyspace::lock::Shards;
 use ochre_types::module::{ModuleAux, ModuleType, ModuleValue};
+use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 
 use crate::data::Data;
@@ -166,12 +167,18 @@ pub fn value_as<T: ModuleValue>(stored: Stored<'_>) -> Result<&T> {
 impl<'a> Data<'a> {
     /// Reads a value, like [`Data::stored`].
     pub fn module<T: ModuleValue>(&mut self, key: Key<'_>) -> Result<Option<&T>> {
-        self.stored(key).map(value_as).transpose()
+        self.lookup_read(key).map(|entry_ref| self.module_at(key, entry_ref)).transpose()
     }
 
     /// Reads a value without counting an access, like [`Data::peek`].
     pub fn peek_module<T: ModuleValue>(&mut self, key: Key<'_>) -> Result<Option<&T>> {
-        self.peek(key).map(value_as).transpose()
+        self.find(key).map(|entry_ref| self.module_at(key, entry_ref)).transpose()
+    }
+
+    /// A key that the command does not name may be cold, and is then no module's.
+    fn module_at<T: ModuleValue>(&self, key: Key<'_>, entry_ref: EntryRef) -> Result<&T> {
+        let db = self.db_of(key);
+        db.stored(&db.entry(entry_ref)).map_or(Err(WRONG_TYPE), value_as)
     }
 
     /// Edits a value; `None` if the key is absent. The caller must call [`Data::changed`].

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ochre_base::rng::Rng;
+use ochre_keyspace::cold::{Fetch, ReadError, Stub};
 use ochre_keyspace::curve::Observer;
 use ochre_keyspace::db::TextBuffer;
 use ochre_keyspace::evict::adaptive::Learner;
@@ -24,6 +25,8 @@ pub struct Counts {
     pub misses: u64,
     /// Number of keys deleted because they had expired.
     pub expired: u64,
+    /// Keys that were evicted because their cold values could not be read.
+    pub evicted: u64,
     /// Number of hash fields found expired.
     pub expired_fields: u64,
     /// Number of changes made to the dataset.
@@ -188,6 +191,8 @@ pub struct PendingEffects {
     pub logged_bytes: usize,
     /// The argument of the running command that has an allocation of its own, if any.
     pub large_argument: Option<LargeArgument>,
+    /// The cold values that were read for the running client.
+    pub fetches: Vec<Fetch>,
     /// The number of keys in the selected database, for a command that got it instead of all locks.
     pub key_count: usize,
     /// The running command's role in a cluster.
@@ -206,6 +211,7 @@ impl PendingEffects {
             pushes: None,
             seen_expired: Vec::new(),
             large_argument: None,
+            fetches: Vec::new(),
             key_count: 0,
             flushed_all: false,
             writer: 0,
@@ -224,6 +230,11 @@ impl PendingEffects {
             role: Default::default(),
             own_effects: None,
         }
+    }
+
+    /// The value that has been read for a stub, if there is one.
+    pub fn fetched(&self, stub: Stub) -> Option<Result<Arc<Vec<u8>>, ReadError>> {
+        self.fetches.iter().rev().find_map(|fetch| fetch.get(stub))
     }
 
     /// The command's pushes, to add to them.

@@ -73,6 +73,11 @@ pub trait Server: Sync {
         true
     }
 
+    /// Whether the eviction policy may take this key, which is not blessed.
+    fn may_evict(&self, _name: &[u8], _has_ttl: bool) -> bool {
+        false
+    }
+
     /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.
     fn is_importing(&self, _name: &[u8]) -> bool {
         false

@@ -268,6 +268,13 @@ bitflags! {
         /// Returns data from the value, although Redis does not list `ACCESS`. ACL checks treat
         /// this flag as `ACCESS`.
         const REVEALS = 1 << 12;
+        /// The command uses only the key's presence, type, TTL or access clock, or replaces its value. So a cold
+        /// value stays on the disk: see [`crate::cold`].
+        const UNREAD = 1 << 13;
+        /// The command replaces the value without a look at it.
+        const REPLACES = Self::OW.bits() | Self::UPDATE.bits() | Self::UNREAD.bits();
+        /// The command stores a value, unless the key exists.
+        const CREATES = Self::OW.bits() | Self::INSERT.bits() | Self::UNREAD.bits();
     }
 }
 

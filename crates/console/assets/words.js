@@ -544,6 +544,11 @@ export const zh = {
   'No replica is connected': '没有已连接的从节点',
   '{0} of {1} are in use, and no key is evicted.': '已用 {0}，上限 {1}，且不会淘汰键。',
   'Memory is almost full': '内存即将用尽',
+  'The file of maxdisk cannot be written': '无法写入 maxdisk 的文件',
+  'Keys are evicted, or writes refused. The log has the reason.': '正在淘汰键或拒绝写入，原因见日志。',
+  'The file of maxdisk is almost full': 'maxdisk 的文件即将写满',
+  '{0} reads of cold values have failed': '{0} 次读取冷数据失败',
+  'The log has the reason. Check the disk, and restart the server.': '原因见日志。请检查磁盘，然后重启实例。',
   'Memory reaches its limit in about {0}': '内存约 {0} 后到达上限',
   'It grows by {0} per hour, towards {1}.': '每小时增长 {0}，上限为 {1}。',
   'Memory reached maxmemory {0} ago. {1} keys were evicted since.':

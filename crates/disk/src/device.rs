@@ -59,6 +59,27 @@ pub trait Handle: Debug + Send + Sync {
     /// Turns this handle's lock, if it has one, into a shared lock. That admits readers, and still
     /// makes [`Handle::try_lock`] fail for others.
     fn share_lock(&self) {}
+
+    /// Writes at `offset`, without a position. After an error, any prefix may have been written.
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Fills each buffer from its offset, without a position.
+    fn read_many(&self, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>>;
+
+    /// Reserves the blocks of the first `bytes`.
+    fn allocate(&self, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Makes reads and writes bypass the page cache, which a container counts. They must then be aligned to 4 KB.
+    /// Returns whether [`Handle::read_many`] now runs its reads at the same time.
+    fn bypass_cache(&self) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Whether the file system is itself memory.
+    fn is_in_memory(&self) -> io::Result<bool> {
+        Ok(false)
+    }
 }
 
 /// The purpose for which a file is opened.

@@ -119,6 +119,10 @@ impl File {
         self.handle.try_lock()
     }
 
+    pub(crate) fn handle(&self) -> &dyn Handle {
+        &*self.handle
+    }
+
     pub(crate) fn share_lock(&self) {
         self.handle.share_lock();
     }

@@ -3,6 +3,7 @@
 //! - [`device`]: the trait `Disk`, which the operating system and the test disk implement;
 //! - [`File`]: an open file;
 //! - [`Replacement`] and [`replace`]: the only way to replace a file;
+//! - [`Scratch`]: a file for random access, which ends with its process;
 //! - [`Mode`]: the permissions of a new file;
 //! - [`Marked`]: the name of a temporary file;
 //! - the other functions: names and directories;
@@ -23,6 +24,7 @@ mod mark;
 mod mode;
 mod names;
 mod replacement;
+mod scratch;
 mod system;
 pub mod testing;
 
@@ -35,3 +37,4 @@ pub use names::{
     remove_directory, space, sync_directory, unused_name,
 };
 pub use replacement::{Replacement, Temporary, link_or_copy, replace, replace_private};
+pub use scratch::Scratch;

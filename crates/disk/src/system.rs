@@ -3,9 +3,11 @@
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use ochre_os::platform;
 
 use crate::device::{Access, Disk, Handle, Metadata, Space};
 use crate::mode::Mode;
@@ -141,6 +143,26 @@ impl Handle for SystemFile {
             Err(TryLockError::WouldBlock) => Ok(false),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn read_many(&self, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>> {
+        platform::read_many(&self.file, reads)
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        platform::allocate(&self.file, bytes)
+    }
+
+    fn bypass_cache(&self) -> io::Result<bool> {
+        platform::bypass_cache(&self.file).map(|()| platform::reads_in_batches())
+    }
+
+    fn is_in_memory(&self) -> io::Result<bool> {
+        platform::is_in_memory(&self.file)
     }
 
     fn share_lock(&self) {

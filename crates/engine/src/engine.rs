@@ -12,6 +12,7 @@ use ochre_base::padded::CachePadded;
 use ochre_base::recipient::Recipient;
 use ochre_command::module::{Module, Service, Work};
 use ochre_config::{Compat, Config};
+use ochre_keyspace::cold::Unreadable;
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::log::ReplicationLog;
 use ochre_keyspace::notify::Interest;
@@ -141,6 +142,8 @@ pub struct Engine {
     /// Each command's cached latency percentiles for INFO, with the call count, time and settings
     /// at their computation.
     pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
+    /// The keys whose cold values the last snapshot could not read.
+    pub unreadable: Mutex<Vec<Unreadable>>,
     /// The last reply to COMMAND.
     pub(crate) command_list: Mutex<Option<CommandList>>,
     /// The configuration's values, for CONFIG.
@@ -253,6 +256,7 @@ impl Engine {
             memory_facts: Mutex::default(),
             command_list: Mutex::default(),
             percentiles: Mutex::default(),
+            unreadable: Mutex::default(),
             services: Services::new(&shards),
             shards,
             default_budget: default_budget(&host.facts()),
@@ -669,6 +673,13 @@ impl ochre_command::server::Server for Engine {
         // What commands and buffers will give back is no reason to let the queries fail.
         let room = ledger::take::<holder::Data>(ledger::step());
         room.err().is_none_or(|lack| lack.bytes <= lack.returnable)
+    }
+
+    fn may_evict(&self, name: &[u8], has_ttl: bool) -> bool {
+        let runtime = self.runtime();
+        runtime.evicts()
+            && (has_ttl || !runtime.policy.is_volatile())
+            && !self.cluster.imports_key(name)
     }
 
     fn newest_subscription(&self) -> u64 {

@@ -15,6 +15,7 @@ use ochre_base::memory::occupied;
 use ochre_base::recipient::Recipient;
 use ochre_command::fieldsets::Fieldsets;
 use ochre_keyspace::admission::queue::Ticket;
+use ochre_keyspace::cold::Fetch;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
 use ochre_replication::group::{PsyncGrant, Status};
@@ -300,6 +301,10 @@ pub struct Session {
     pub ack_wanted: bool,
     /// Set while the next command waits for its memory.
     pub claim: Option<Claim>,
+    /// The cold values of the next commands, while one is postponed.
+    pub(crate) fetch: Option<Fetch>,
+    /// Number of times that the next command has waited for the disk.
+    pub(crate) disk_waits: u8,
     /// Number of watched keys that `watched_bytes` covers.
     watches_measured: usize,
     watched_bytes: usize,
@@ -353,6 +358,8 @@ impl Session {
             written_to: 0,
             ack_wanted: false,
             claim: None,
+            fetch: None,
+            disk_waits: 0,
             watches_measured: 0,
             watched_bytes: 0,
             size: Held::default(),

@@ -14,6 +14,7 @@ use ochre_command::fieldsets::Fieldsets;
 use ochre_command::pending::{PendingEffects, Pushes};
 use ochre_command::spec::Group;
 use ochre_keyspace::admission::Runner;
+use ochre_keyspace::cold::{Spiller, Stub};
 use ochre_keyspace::evict::{AccessClock, Evictor};
 use ochre_keyspace::expire::{Backoff, ExpireCycle};
 use ochre_keyspace::lazyfree::LazyFree;
@@ -59,6 +60,9 @@ pub struct Worker {
     memory: Gauge,
     /// The sampler for eviction.
     pub evictor: Evictor,
+    pub(crate) spiller: Spiller,
+    /// The stubs for which the command that has just been tried must wait.
+    pub(crate) lacked: Vec<Stub>,
     /// The progress of active expiry.
     pub expire: ExpireCycle,
     pub(crate) field_round: FieldRound,
@@ -205,6 +209,8 @@ impl Worker {
             work: PendingEffects::new(seed),
             memory: Gauge::default(),
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
+            spiller: Spiller::new(seed),
+            lacked: Vec::new(),
             expire: ExpireCycle::default(),
             field_round: FieldRound::default(),
             lazy_free,
@@ -343,8 +349,9 @@ impl Worker {
     pub fn flush_counts(&mut self, engine: &Engine) {
         engine.tracking.absorb(&mut self.tracked);
 
-        let expired = self.work.counts.expired + self.work.counts.expired_fields;
-        if self.calls.is_empty() && self.errors.is_empty() && expired == 0 {
+        let counts = &self.work.counts;
+        let removed = counts.expired + counts.expired_fields + counts.evicted;
+        if self.calls.is_empty() && self.errors.is_empty() && removed == 0 {
             return;
         }
 
@@ -384,6 +391,7 @@ impl Worker {
         stats.keyspace_hits += counts.hits;
         stats.keyspace_misses += counts.misses;
         stats.expired_keys += counts.expired;
+        stats.evicted_keys += counts.evicted;
         stats.expired_fields += counts.expired_fields;
         stats.dirty += counts.dirty;
         stats.parallel_scripts += std::mem::take(&mut self.parallel_scripts);

@@ -14,8 +14,10 @@ use ochre_command::{Ctx, Key};
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-const UPDATES: KeySpec = KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE));
-const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
+const UPDATES: KeySpec =
+    KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE).union(KeyFlags::UNREAD));
+const READS: KeySpec =
+    KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS).union(KeyFlags::UNREAD));
 const VARIES: &[&str] = &["nondeterministic_output"];
 
 /// Specs of the commands in this file.

@@ -14,13 +14,15 @@ use ochre_keyspace::shard::DbIndex;
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-const REMOVES: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RM.union(KeyFlags::DELETE));
-const INSPECTS_ALL: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RO);
+const REMOVES: KeySpec =
+    KeySpec::range(1, -1, 1, KeyFlags::RM.union(KeyFlags::DELETE).union(KeyFlags::UNREAD));
+const INSPECTS: KeyFlags = KeyFlags::RO.union(KeyFlags::UNREAD);
+const INSPECTS_ALL: KeySpec = KeySpec::range(1, -1, 1, INSPECTS);
 const SUM_OF_SHARDS: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 /// The key spec of RENAME's source.
 const SOURCE: KeySpec =
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE));
-const TARGET: KeySpec = KeySpec::one(2, KeyFlags::OW.union(KeyFlags::UPDATE));
+const TARGET: KeySpec = KeySpec::one(2, KeyFlags::REPLACES);
 
 const SAME_PLACE: ReplyError = ReplyError::fixed("ERR source and destination objects are the same");
 
@@ -67,7 +69,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [key ...]",
         ),
     CommandSpec::new("type", 2, READ_FAST, Group::Generic, kind)
-        .keys(&[KeySpec::one(1, KeyFlags::RO)])
+        .keys(&[KeySpec::one(1, INSPECTS)])
         .docs("1.0.0", "Returns the data type of a key's value.", "O(1)", "key"),
     CommandSpec::new("rename", 3, Flags::WRITE, Group::Generic, rename)
         .with(Flags::COMPANIONS)
@@ -80,7 +82,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("renamenx", 3, WRITE_FAST, Group::Generic, renamenx)
         .with(Flags::COMPANIONS)
-        .keys(&[SOURCE, KeySpec::one(2, KeyFlags::OW.union(KeyFlags::INSERT))])
+        .keys(&[SOURCE, KeySpec::one(2, KeyFlags::CREATES)])
         .docs("1.0.0", "Renames a key, unless the new name exists.", "O(1)", "key newkey"),
     CommandSpec::new("copy", -3, Flags::WRITE.union(Flags::DENYOOM), Group::Generic, copy)
         .databases(Databases::AlsoOption(3))

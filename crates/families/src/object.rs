@@ -20,6 +20,7 @@ use ochre_types::value::Value;
 const EMBSTR_MAX: usize = 44;
 
 const KEY: KeySpec = KeySpec::one(2, KeyFlags::RO);
+const CLOCK: KeySpec = KeySpec::one(2, KeyFlags::RO.union(KeyFlags::UNREAD));
 const VARIES: &[&str] = &["nondeterministic_output"];
 
 /// Specs of the commands in this file.
@@ -37,7 +38,7 @@ pub const COMMANDS: &[CommandSpec] =
                 .tips(VARIES)
                 .docs("2.2.3", "Returns the name of a value's encoding.", "O(1)", "key"),
             CommandSpec::new("freq", 3, Flags::READONLY, Group::Generic, freq)
-                .keys(&[KEY])
+                .keys(&[CLOCK])
                 .tips(VARIES)
                 .docs(
                     "4.0.0",
@@ -46,7 +47,7 @@ pub const COMMANDS: &[CommandSpec] =
                     "key",
                 ),
             CommandSpec::new("idletime", 3, Flags::READONLY, Group::Generic, idletime)
-                .keys(&[KEY])
+                .keys(&[CLOCK])
                 .tips(VARIES)
                 .docs(
                     "2.2.3",
@@ -79,7 +80,7 @@ fn find_or_reply_null(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
 fn encoding(ctx: &mut Ctx<'_>) -> Result {
     let Some(entry_ref) = find_or_reply_null(ctx) else { return Ok(()) };
     let db = ctx.data.db_of(ctx.key(2));
-    let name = encoding_name(&db.stored(&db.entry(entry_ref)), ctx.data.env.compat);
+    let name = encoding_name(&db.hot(&db.entry(entry_ref)), ctx.data.env.compat);
     ctx.reply.bulk(name);
     Ok(())
 }

@@ -81,7 +81,7 @@ impl Bench {
         ochre_command::keys::each_key(spec, &args, |at, _| {
             let key = ochre_command::Key::new(args[at]);
             let db = locked.db(self.db, key);
-            values.push(db.find(key).map(|slot| db.stored(&db.entry(slot))));
+            values.push(db.find(key).map(|slot| db.hot(&db.entry(slot))));
         });
         spec.estimate?(&Preview { args: &args, values: &values, limits: &self.limits })
     }

@@ -24,8 +24,7 @@ use smallvec::SmallVec;
 
 use crate::admission::{Obstacle, Runner};
 use crate::compression::warm::Permit;
-use crate::db::{Db, Key, Stored};
-use crate::entry::Kind;
+use crate::db::{Db, Key};
 use crate::lock::{Locked, ShardId, Shards};
 use crate::shard::{DbIndex, Shard};
 use crate::sync::lock;
@@ -88,7 +87,7 @@ fn states_of(shard: &Shard, key: Key<'_>, now_ms: UnixTime) -> KeyStates {
         let entry = db.entry(slot);
         states.push(KeyState {
             db: index,
-            kind: type_of(&db.stored(&entry)),
+            kind: db.type_of(&entry),
             expiry: entry.expiry,
             is_live: entry.is_live(now_ms),
             is_blessed: entry.is_blessed(),
@@ -191,23 +190,6 @@ impl<'k> Locked<'k> {
 
         drop(self);
         Ok(DetachedKeys { shards, ids, names, private })
-    }
-}
-
-/// The type of a stored value.
-pub fn type_of(stored: &Stored<'_>) -> Type {
-    match stored {
-        Stored::Object(value) => value.type_of(),
-        Stored::Compressed(value) => type_of(&Stored::Inline(Kind::inside(*value), &[])),
-        Stored::Inline(kind, _) => match kind {
-            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Compressed | Kind::Object => {
-                Type::String
-            }
-            Kind::List => Type::List,
-            Kind::Hash(_) | Kind::HashEx(_) => Type::Hash,
-            Kind::Ints | Kind::Set(_) => Type::Set,
-            Kind::Zset(_) => Type::Zset,
-        },
     }
 }
 

@@ -11,14 +11,16 @@
 //! ```
 //!
 //! Three forms would waste a quarter of two bits of their own. Sharing six bits with the kind gives 21 codes
-//! instead of 16, without a larger entry. Six are free.
+//! instead of 16, without a larger entry. Five are free.
 //!
 //! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only
 //! parse and write bytes; blocks and tables belong to [`crate::db`].
 
 use ochre_base::clock::{UnixTime, has_expired};
+use ochre_cold::Stub;
 use ochre_types::compression::Compressed;
 use ochre_types::form::Named::{self, Large, Small};
+use ochre_types::value::Type;
 
 /// Epoch of five-byte expiries: 2020-01-01T00:00:00Z. They reach until 2054.
 const EXPIRY_BASE: i64 = 1_577_836_800_000;
@@ -42,6 +44,8 @@ pub enum Kind {
     Int,
     /// A compressed string or small hash: see [`crate::compression`].
     Compressed,
+    /// The stub of a value that is on the disk: see [`crate::cold`].
+    Cold,
     /// A large value: the index of an object.
     Object,
     /// A small list: packed elements.
@@ -66,6 +70,7 @@ const KINDS: &[Kind] = &[
     Kind::HashEx(Small), Kind::HashEx(Large),
     Kind::Set(Small), Kind::Set(Large),
     Kind::Zset(Small), Kind::Zset(Large),
+    Kind::Cold,
 ];
 
 /// The kind for each value of the [`SHAPE`] bits. Reading it is quicker than a division.
@@ -91,6 +96,28 @@ impl Kind {
         KINDS[usize::from(value.tag())]
     }
 
+    /// The kind of the bytes in a stub's record.
+    pub fn of_stub(stub: Stub) -> Self {
+        KINDS[usize::from(stub.tag())]
+    }
+
+    /// The type of a value that lies in its entry as it is.
+    ///
+    /// # Panics
+    /// If the kind only refers to a value.
+    pub(crate) fn plain_type(self) -> Type {
+        match self {
+            Self::Bytes | Self::RawBytes | Self::Int => Type::String,
+            Self::List => Type::List,
+            Self::Hash(_) | Self::HashEx(_) => Type::Hash,
+            Self::Ints | Self::Set(_) => Type::Set,
+            Self::Zset(_) => Type::Zset,
+            Self::Compressed | Self::Cold | Self::Object => {
+                unreachable!("{self:?} is no plain value")
+            }
+        }
+    }
+
     /// The kind's index in [`KINDS`].
     #[inline(always)]
     pub(crate) const fn code(self) -> u8 {
@@ -106,6 +133,7 @@ impl Kind {
             Self::HashEx(named) => 9 + named as u8,
             Self::Set(named) => 11 + named as u8,
             Self::Zset(named) => 13 + named as u8,
+            Self::Cold => 15,
         }
     }
 }

@@ -6,10 +6,10 @@ use ochre_base::num::format_i64;
 use ochre_types::hash::{Hash, HashRef};
 use ochre_types::list::{List, ListRef};
 use ochre_types::set::{Set, SetRef};
-use ochre_types::value::Value;
+use ochre_types::value::{Type, Value};
 use ochre_types::zset::{Zset, ZsetRef};
 
-use crate::db::Stored;
+use crate::db::{Stored, Text};
 use crate::entry::{Kind, int_value};
 
 /// The entry kind and bytes of a single-buffer collection; `None` for other values.
@@ -33,8 +33,8 @@ pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
 /// The general form of an inline value.
 pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     match kind {
-        Kind::Bytes | Kind::RawBytes | Kind::Object => Value::Str(Arc::new(bytes)),
-        Kind::Compressed => unreachable!("a compressed value needs its dictionary"),
+        Kind::Bytes | Kind::RawBytes => Value::Str(Arc::new(bytes)),
+        Kind::Compressed | Kind::Cold | Kind::Object => unreachable!("{kind:?} is no plain value"),
         Kind::Int => {
             let mut text = [0; 20];
             Value::Str(Arc::new(format_i64(int_value(&bytes), &mut text).to_vec()))
@@ -48,8 +48,31 @@ pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     }
 }
 
-/// Views of a collection, inline or large; `None` when the value is of another type.
+/// Views of a value, inline or large; `None` when the value is of another type.
 impl<'a> Stored<'a> {
+    /// The value as a string.
+    #[inline]
+    pub fn text(self) -> Option<Text<'a>> {
+        match self {
+            Self::Inline(Kind::Bytes | Kind::RawBytes, bytes) => Some(Text::Bytes(bytes)),
+            Self::Inline(Kind::Int, bytes) => Some(Text::Int(int_value(bytes))),
+            Self::Compressed(value) => {
+                (Kind::inside(value) == Kind::Bytes).then_some(Text::Compressed(value))
+            }
+            Self::Object(Value::Str(blob)) => Some(Text::Blob(blob)),
+            _ => None,
+        }
+    }
+
+    /// The value's type.
+    pub fn type_of(self) -> Type {
+        match self {
+            Self::Inline(kind, _) => kind.plain_type(),
+            Self::Compressed(value) => Kind::inside(value).plain_type(),
+            Self::Object(value) => value.type_of(),
+        }
+    }
+
     /// The value as a list.
     #[inline]
     pub fn list(self) -> Option<ListRef<'a>> {

@@ -7,6 +7,7 @@
 
 pub mod admission;
 pub mod census;
+pub mod cold;
 pub mod compression;
 pub mod curve;
 pub mod db;

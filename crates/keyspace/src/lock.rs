@@ -25,6 +25,7 @@ use smallvec::SmallVec;
 use crate::admission::queue::Queue;
 use crate::admission::{Admission, Obstacle, Runner};
 use crate::census::Census;
+use crate::cold::Cold;
 use crate::compression::{Compression, Window};
 use crate::curve::Curve;
 use crate::db::{Db, Key};
@@ -188,6 +189,8 @@ pub struct Shards {
     pub curve: Curve,
     /// The dictionaries of compressed values, and the rule for using them.
     pub compression: Compression,
+    /// The file of cold values.
+    pub cold: Cold,
     /// See [`Shards::moves`].
     moves: CachePadded<std::sync::atomic::AtomicU64>,
 }
@@ -253,6 +256,7 @@ impl Shards {
             model: Model::default(),
             curve: Curve::default(),
             compression: Compression::new(count),
+            cold: Cold::default(),
             moves: CachePadded::default(),
         }
     }
@@ -377,6 +381,11 @@ impl Shards {
     #[inline]
     pub fn try_read_one<R>(&self, id: ShardId, look: impl FnOnce(&Shard) -> R) -> Option<R> {
         self.cell(id).try_lock().map(|guard| look(&guard.shard))
+    }
+
+    /// Like [`Shards::try_read_one`], but spins briefly for the lock.
+    pub fn read_soon<R>(&self, id: ShardId, look: impl FnOnce(&Shard) -> R) -> Option<R> {
+        self.cell(id).lock_soon().ok().map(|guard| look(&guard.shard))
     }
 
     /// Adds a shard's keys to the running cut. Fails if it stays busy after a short spin.

@@ -10,7 +10,6 @@ use ochre_base::slot_set::SlotSet;
 use ochre_types::value::Type;
 
 use crate::db::Db;
-use crate::detach::type_of;
 use crate::entry::Entry;
 use crate::shard::{DbIndex, Shard};
 
@@ -72,7 +71,7 @@ impl<'s> Listed<'s> {
     /// The type of the key's value.
     pub fn kind(&self) -> Type {
         match &self.storage {
-            Storage::Here(db, entry) => type_of(&db.stored(entry)),
+            Storage::Here(db, entry) => db.type_of(entry),
             Storage::Detached { kind, .. } => *kind,
         }
     }

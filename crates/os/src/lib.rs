@@ -10,7 +10,7 @@
 //! to a [`simulation`]. A build without debug assertions has no simulation, and the compiler removes
 //! those branches.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod channel;
 pub mod net;

@@ -405,11 +405,21 @@ impl Blow {
                 world.note_trouble(node, Cause::SlowDisk, delay);
             }
             Fault::FailingDisk => {
-                use Operation::{Create, Rename, Sync, SyncDirectory, Write};
+                use Operation::{Create, ReadAt, Rename, Sync, SyncDirectory, Write, WriteAt};
                 let failing: &[Operation] =
                     dice.pick(&[&[Write, Create][..], &[Sync], &[Sync, SyncDirectory], &[Rename]]);
+                let (failing, damages) = if crate::cold::is_in(&self.run.plan) {
+                    dice.pick(&[
+                        (failing, false),
+                        (&[WriteAt], false),
+                        (&[ReadAt], false),
+                        (&[ReadAt], true),
+                    ])
+                } else {
+                    (failing, false)
+                };
                 world.note(format!("the calls {failing:?} fail"));
-                world.change_disk(node, |disk| disk.failing = failing);
+                world.change_disk(node, |disk| (disk.failing, disk.damages) = (failing, damages));
                 self.endure(Cause::FailingDisk);
                 world.change_disk(node, |disk| disk.failing = &[]);
             }

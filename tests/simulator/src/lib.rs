@@ -13,6 +13,7 @@
 
 mod checks;
 mod client;
+mod cold;
 mod compression;
 mod dice;
 mod faults;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use lexopt::prelude::{Long, ValueExt};
 use ochre_os::platform;
-use ochre_simulator::plan::{Setting, Topology, has_primary_port, is_synchronous};
+use ochre_simulator::plan::{Setting, Topology, has_maxdisk, has_primary_port, is_synchronous};
 use ochre_simulator::planted::{
     self, PLANTED, PLANTED_IN_GROUPS, PLANTED_ON_KUBERNETES, PLANTED_WITH_PEERS,
 };
@@ -32,6 +32,7 @@ struct Options {
     topology: Option<String>,
     only_groups: bool,
     only_relays: bool,
+    only_cold: bool,
     setting: Setting,
     runs_twice: bool,
     keeps_going: bool,
@@ -52,6 +53,7 @@ fn parse() -> Result<Options> {
             Long("topology") => options.topology = Some(parser.value()?.string()?),
             Long("sync") => options.only_groups = true,
             Long("primary-port") => options.only_relays = true,
+            Long("cold") => options.only_cold = true,
             Long("kubernetes") => options.setting = Setting::Kubernetes,
             Long("group-peers") => options.setting = Setting::GroupPeers,
             Long("twice") => options.runs_twice = true,
@@ -86,6 +88,7 @@ impl Options {
         self.setting.has(seed)
             && self.planted.is_none_or(has_fault)
             && (is_synchronous(seed) || !self.only_groups)
+            && (has_maxdisk(seed) || !self.only_cold)
             && (has_primary_port(seed) || !self.only_relays)
             && self.topology.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(&topology))
     }

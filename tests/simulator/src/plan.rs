@@ -85,6 +85,11 @@ pub fn is_synchronous(seed: u64) -> bool {
     seed / 10 % 3 == 2 && Topology::of(seed) != Topology::Single
 }
 
+/// Whether the servers of a seed have a file of cold values.
+pub fn has_maxdisk(seed: u64) -> bool {
+    crate::cold::is_in(&Plan::new(seed, &mut Dice::new(seed)))
+}
+
 /// Whether the servers of a seed have `primary-port`.
 pub fn has_primary_port(seed: u64) -> bool {
     seed % 23 >= 16 && matches!(Topology::of(seed), Topology::Replicas | Topology::Sentinel)
@@ -234,6 +239,9 @@ impl Plan {
             distance: millis(dice.pick(&[0, 40])),
             strikes_winners: dice.one_in(2),
         };
+        if crate::cold::is_in(&plan) {
+            plan.directives.push(crate::cold::DIRECTIVES.to_owned());
+        }
         if crate::search::is_in(&plan) {
             plan.orders.extend([Order::MoveSlot, Order::MoveKeys, Order::MoveKeys]);
         }

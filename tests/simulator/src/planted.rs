@@ -23,6 +23,9 @@ pub const PLANTED: &[Planted] = &[
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 4297),
     ("NeverAsk", Replicas, &["memory"], 11),
+    ("CarryWithoutAddress", Replicas, &["cold", "journal"], 151),
+    ("UncountedCapture", Replicas, &["exit"], 151),
+    ("FreeByCompaction", Replicas, &["cold", "recovery"], 1231),
     ("RunOnReplica", Replicas, &["primary-port"], 42),
     ("VoteTwice", Sentinel, &["vote", "majority"], 1654),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
@@ -119,6 +122,9 @@ pub fn may_show(fault: &str, seed: u64) -> bool {
         }
         "NoSlotCheck" | "NoFreeze" | "LocalStatistics" => search::is_in(&plan) && plan.shards > 1,
         "NeverAsk" => pressure::memory_of(&plan)[0] < pressure::AMPLE,
+        "CarryWithoutAddress" | "UncountedCapture" | "FreeByCompaction" => {
+            crate::cold::is_in(&plan)
+        }
         "RunOnReplica" => has_primary_port(seed),
         "StaleOffsets" => is_crowded(seed) && has_only(&[Fault::Isolation]),
         "SkipLeasePings" => is_crowded(seed) && plan.shards > 1,

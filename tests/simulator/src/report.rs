@@ -20,6 +20,8 @@ pub const RARE_PATHS: &[(&str, &str)] = &[
     ("a shutdown comes during a load", "shutdown signal during loading"),
     ("a replica applies in parallel", "on several threads while it lags"),
     ("values are compressed", " compressed values"),
+    ("cold values are compacted", "has compacted its cold values"),
+    ("a cold value cannot be read", "read the file of maxdisk"),
     ("a partial synchronization", "accepted a Partial"),
     ("a load of the primary's snapshot is given up", "Discarding temporary DB"),
     ("the backlog is freed", "backlog freed"),

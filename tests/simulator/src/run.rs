@@ -200,6 +200,10 @@ impl Run {
             clients.push(self.spawn(dice, crate::compression::switch));
             clients.push(self.spawn(dice, crate::compression::use_values));
         }
+        if crate::cold::is_in(&self.plan) {
+            let work = [crate::cold::switch, crate::cold::use_values, crate::cold::use_values];
+            clients.extend(work.map(|work| self.spawn(dice, work)));
+        }
         if self.plan.is_tight() {
             clients.push(self.spawn(dice, pressure::press));
         }

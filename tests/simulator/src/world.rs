@@ -5,6 +5,8 @@
 //!
 //! Locks: `nodes`, then `history`. Neither is held during a call that blocks.
 
+use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -13,6 +15,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use ochre_base::trace::{self, Trace};
+use ochre_cold::Stub;
 use ochre_disk::testing::{Image, Operation, TestDisk};
 use ochre_engine::engine::Engine;
 use ochre_keyspace::db::{Key, TextBuffer};
@@ -73,15 +76,20 @@ pub(crate) fn address(node: NodeId) -> SocketAddr {
     (simulation.address_of(host(node)), PORT).into()
 }
 
+/// The time of a read or write of cold values.
+const ACCESS_TIME: Duration = Duration::from_micros(200);
+
 /// The condition of a disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskHealth {
     /// Each sync takes this much longer.
     pub(crate) delay: Duration,
-    /// Writes and syncs do not return.
+    /// Writes, syncs and the reads of cold values do not return.
     pub(crate) hangs: bool,
     /// These calls fail.
     pub(crate) failing: &'static [Operation],
+    /// A read that fails returns wrong bytes instead of an error.
+    pub(crate) damages: bool,
 }
 
 struct Node {
@@ -191,8 +199,9 @@ impl World {
 
     /// Delays or fails a call to the disk. Runs on the caller's thread.
     fn use_disk(&self, node: NodeId, operation: Operation) -> io::Result<()> {
-        let may_hang =
-            matches!(operation, Operation::Write | Operation::Sync | Operation::SyncDirectory);
+        let is_cold = matches!(operation, Operation::ReadAt | Operation::WriteAt);
+        let may_hang = is_cold
+            || matches!(operation, Operation::Write | Operation::Sync | Operation::SyncDirectory);
         let mut health = self.nodes.lock()[node].health;
         while may_hang && health.hangs {
             thread::sleep(Duration::from_millis(100));
@@ -202,8 +211,12 @@ impl World {
         if matches!(operation, Operation::Sync | Operation::SyncDirectory) {
             thread::sleep(SYNC_TIME + health.delay);
         }
+        if is_cold {
+            thread::sleep(ACCESS_TIME + health.delay / 100);
+        }
         if health.failing.contains(&operation) {
-            return Err(rustix::io::Errno::IO.into());
+            let error = rustix::io::Errno::IO.into();
+            return Err(if health.damages { io::ErrorKind::InvalidData.into() } else { error });
         }
         Ok(())
     }
@@ -378,7 +391,7 @@ impl World {
             return;
         }
         let engine = if node.is_ready { node.engine.and_then(OnceLock::get) } else { None };
-        let state = engine.and_then(|engine| look(engine, node.life, history, self.now()));
+        let state = engine.and_then(|engine| look(engine, node, history, self.now()));
         let life = &mut history.lives[node.life];
         if let Some(state) = state
             && life
@@ -401,7 +414,7 @@ fn read(image: &Image, name: &str) -> String {
 }
 
 /// The state of a server; `None` if a command is using one of the journals.
-fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) -> Option<State> {
+fn look(engine: &Engine, node: &Node, history: &mut History, time: Duration) -> Option<State> {
     let mut state =
         State { time, role: Role::Loading, last: [EMPTY; JOURNALS], claims: [true; JOURNALS] };
     if engine.loading.is_on() || engine.loading.is_incomplete() {
@@ -415,11 +428,14 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
         state.last[journal] =
             engine.shards.try_read_one(engine.shards.of(key.hash), |shard| {
                 let mut buffer = TextBuffer::default();
-                let value = string(shard, key, &mut buffer)?;
+                let value = &*match shard.db(0).stub_of(key) {
+                    Some(stub) => Cow::Owned(cold_string(engine, &node.disk, stub)?),
+                    None => Cow::Borrowed(string(shard, key, &mut buffer)?),
+                };
                 let last = history.journals.learn(journal, value, time);
                 if last.is_none() && history.violations.is_empty() {
                     let end = String::from_utf8_lossy(&value[value.len().saturating_sub(48)..]);
-                    let node = history.lives[life].node;
+                    let node = history.lives[node.life].node;
                     let text =
                         format!("{name} on node {node} ends in {end:?}, which nobody has written");
                     history.violations.push(Violation { rule: "journal", time, text });
@@ -432,6 +448,14 @@ fn look(engine: &Engine, life: LifeId, history: &mut History, time: Duration) ->
         }
     }
     Some(state)
+}
+
+/// The value of a stub; `None` if a thread of the server is using the store.
+fn cold_string(engine: &Engine, disk: &TestDisk, stub: Stub) -> Option<Vec<u8>> {
+    let image = OnceCell::new();
+    let is_cold = |path: &Path| path.to_string_lossy().contains("temp-cold");
+    let file = || Some(image.get_or_init(|| disk.image()).files().find(|it| is_cold(it.0))?.1);
+    ochre_cold::testing::peek(engine.shards.cold.store()?, stub, file)
 }
 
 /// The value of a string in database 0; `None` if a slow command may have detached the key from its

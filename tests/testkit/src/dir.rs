@@ -17,12 +17,16 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The name has a time, because a killed run with the same process ID may have left its directories,
 /// and those of another user cannot be removed.
 pub(crate) fn create(name: &str) -> io::Result<PathBuf> {
+    create_under(&std::env::temp_dir(), name)
+}
+
+fn create_under(parent: &Path, name: &str) -> io::Result<PathBuf> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let stamp = UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_micros());
     let name = format!("ochre-{name}-{:07}-{count}-{stamp:06}", std::process::id());
 
-    let path = std::env::temp_dir().join(name);
+    let path = parent.join(name);
     fs::create_dir(&path)?;
     Ok(path)
 }
@@ -34,7 +38,13 @@ pub struct TempDir(PathBuf);
 impl TempDir {
     /// Creates an empty directory. Panics on failure.
     pub fn new(name: &str) -> Self {
-        Self(create(name).unwrap_or_else(|error| panic!("cannot make a directory: {error}")))
+        Self::under(&std::env::temp_dir(), name)
+    }
+
+    /// Like [`TempDir::new`], in another place than the system's.
+    pub fn under(parent: &Path, name: &str) -> Self {
+        let path = create_under(parent, name);
+        Self(path.unwrap_or_else(|error| panic!("cannot make a directory: {error}")))
     }
 
     /// The directory's path.

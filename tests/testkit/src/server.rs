@@ -242,12 +242,26 @@ impl Server {
             _ => access::of(options),
         };
         command.args(guard);
+        let is_cold = matches!(program, Program::Ochre) && file.is_none() && crate::tier::is_cold();
+        if is_cold {
+            command.args([
+                "--maxmemory",
+                "1024gb",
+                "--maxdisk",
+                "64mb",
+                "--enable-debug-command",
+                "yes",
+            ]);
+        }
         access::note(port, Access { owner: Some(dir.clone()), ..access });
         let child =
             Child::spawn(command.current_dir(&dir), log).map_err(|e| text("cannot run it", e))?;
         let resident = Resident::watch(child.id());
         let mut server = Server { name: program.name(), child, resident, port, dir };
         server.await_answer()?;
+        if is_cold {
+            server.client().ok("DEBUG COLD ALWAYS");
+        }
         Ok(server)
     }
 

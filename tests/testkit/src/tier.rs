@@ -19,6 +19,11 @@ use std::io::Write;
 
 use ochre_os::platform::IS_PORTABLE;
 
+/// Whether each Ochre spills every value after every command, as the step `cold` has it.
+pub(crate) fn is_cold() -> bool {
+    std::env::var_os("OCHRE_COLD").is_some()
+}
+
 /// Whether this is the second tier, where tests use real peers.
 pub fn is_second() -> bool {
     std::env::var_os("OCHRE_TIER").is_some_and(|tier| tier == "full")

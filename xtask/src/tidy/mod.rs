@@ -16,7 +16,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("resp", &["base"]),
     ("types", &["base"]),
     ("rdb", &["base", "types"]),
-    ("keyspace", &["os", "base", "types"]),
+    ("cold", &["os", "base"]),
+    ("keyspace", &["os", "base", "types", "cold"]),
     ("command", &["base", "config", "resp", "types", "keyspace"]),
     ("families", &["base", "resp", "types", "rdb", "keyspace", "command"]),
     ("array", &["base", "types", "keyspace", "command"]),
@@ -39,6 +40,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "simulator",
         &[
             "base",
+            "cold",
             "disk",
             "engine",
             "keyspace",
@@ -78,6 +80,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "os",
             "backup",
+            "cold",
             "disk",
             "base",
             "resp",
@@ -112,6 +115,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const UNSAFE: &[&str] = &[
     "crates/base/src/log_buffer.rs",
     "crates/base/src/word_lock.rs",
+    "crates/os/src/platform/aio.rs",
     "crates/script/src/luau/mod.rs",
     "crates/script/src/luau/numbers.rs",
     "crates/script/src/luau/stack.rs",

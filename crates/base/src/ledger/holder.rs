@@ -117,6 +117,8 @@ holders! {
     Log        "log"         No      Low       Drop;
     /// The primary's stream, or a file, before its writes have been applied.
     Stream     "stream"      No      High      Itself;
+    /// Cold values on their way to the disk or from it.
+    Cold       "cold"        No      High      Itself;
     /// Values and parts of indexes that are about to be freed.
     Garbage    "garbage"     No      Low       Itself;
     /// Lua interpreters and cached scripts.

@@ -339,6 +339,10 @@ settings! {
         pub output_limits: [OutputLimit; 3] = "client-output-buffer-limit",
         /// The server's memory limit, in bytes; 0 for no limit.
         pub maxmemory: u64 = { config.maxmemory() },
+        /// The size of the file of cold values, in bytes; 0 for none.
+        pub maxdisk: u64 = "maxdisk",
+        /// The directory of that file.
+        pub cold_dir: PathBuf = { in_dir(config, get!(config, "cold-dir")) },
         /// The container's memory limit in bytes, if there is one.
         pub container_limit: Option<u64> = { config.container_limit() },
         /// Memory limit for all clients together.

@@ -31,7 +31,16 @@ pub(super) const ROWS: &[Directive] = &[
         "Memory limit above which keys are evicted or writes are refused, in bytes or as a \
          percentage of the container's limit; 0 for no limit.",
     )
-    .actions(&["check-maxmemory"]),
+    .actions(&["cold-file", "check-maxmemory"]),
+    row(
+        "maxdisk",
+        Kind::Memory { min: 0, max: i64::MAX as u64 },
+        "0",
+        "Size of the file to which the least used strings move at `maxmemory`; 0 for none. It can only \
+         grow while the server runs.",
+    )
+    .actions(&["cold-file"]),
+    row("cold-dir", Kind::Text, "", "Directory of the file of `maxdisk`; empty for `dir`.").immutable(),
     row(
         "maxmemory-policy",
         POLICIES,

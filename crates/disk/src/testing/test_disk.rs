@@ -1,7 +1,8 @@
 //! The test disk: runs each call on an [`Image`], and records the image after each change.
 //!
 //! A hook sees each call first, without any lock. It may block, which makes the call slow, or return
-//! an error. A failed write stores half of its bytes, and a failed sync drops its pages.
+//! an error. A failed write stores half of its bytes, and a failed sync drops its pages. A read at an offset that
+//! the hook fails with `InvalidData` succeeds, with one bit flipped in each 64 bytes.
 //!
 //! Paths are absolute. Permissions, times and symbolic links are not modelled, and one server uses
 //! the disk at a time, so each lock is granted.
@@ -21,8 +22,12 @@ use crate::device::{Access, Disk, Handle, Metadata, Space};
 /// The kind of a call to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Any call that changes nothing.
+    /// Any other call that changes nothing.
     Read,
+    /// Reads at an offset.
+    ReadAt,
+    /// Writes at an offset.
+    WriteAt,
     /// Opens a file that may be new, or creates a directory or a link.
     Create,
     /// Writes to a file.
@@ -38,6 +43,9 @@ pub enum Operation {
     /// Syncs a directory.
     SyncDirectory,
 }
+
+/// The calls that change nothing which a start would read.
+const SCRATCH_OR_READ: [Operation; 3] = [Operation::Read, Operation::ReadAt, Operation::WriteAt];
 
 /// One call to the disk.
 #[derive(Debug, Clone)]
@@ -137,7 +145,7 @@ impl TestDisk {
                 damage(&mut state.image);
             }
             let result = verdict.and_then(|()| work(&mut state.image));
-            if state.records && operation != Operation::Read {
+            if state.records && !SCRATCH_OR_READ.contains(&operation) {
                 let image = state.image.clone();
                 state.moments.push(Moment { call, image });
             }
@@ -269,6 +277,33 @@ impl Handle for TestFile {
         };
         let damage = |image: &mut Image| self.put(image, &bytes[..bytes.len() / 2]);
         self.disk.run_or_damage(Operation::Write, &self.path, work, damage)
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let put =
+            |image: &mut Image, bytes| image.content(self.inode).write(offset as usize, bytes);
+        let work = |image: &mut Image| {
+            put(image, bytes);
+            Ok(())
+        };
+        let damage = |image: &mut Image| put(image, &bytes[..bytes.len() / 2]);
+        self.disk.run_or_damage(Operation::WriteAt, &self.path, work, damage)
+    }
+
+    fn read_many(&self, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>> {
+        let read = |(offset, buffer): &mut (u64, &mut [u8])| {
+            let verdict = self.disk.run(Operation::ReadAt, &self.path, |_| Ok(()));
+            let state = self.disk.0.lock();
+            let mut rest =
+                state.image.cached(self.inode).get(*offset as usize..).unwrap_or_default();
+            io::Read::read_exact(&mut rest, buffer)?;
+            if verdict.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+                buffer.iter_mut().step_by(64).for_each(|byte| *byte ^= 1);
+                return Ok(());
+            }
+            verdict
+        };
+        reads.iter_mut().map(read).collect()
     }
 
     fn seek(&self, offset: u64) -> io::Result<()> {

@@ -10,11 +10,11 @@ use ochre_base::clock::UnixTime;
 use ochre_base::slot::slot_of;
 use ochre_base::slot_set::SlotSet;
 use ochre_command::Key;
-use ochre_command::data::type_of;
+use ochre_keyspace::cold::ReadError;
 use ochre_keyspace::db::{Stored, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::Locked;
-use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_keyspace::shard::DbIndex;
 use ochre_types::list::ListRef;
 use ochre_types::module::Part;
 use ochre_types::stream::Stream;
@@ -36,7 +36,7 @@ pub(crate) fn whole(
     locked: &Locked<'static>,
     hidden: Option<&SlotSet>,
     now_ms: UnixTime,
-) -> Digest {
+) -> Result<Digest, ReadError> {
     let is_shown = |entry: &Entry<'_>| {
         entry.is_live(now_ms) && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
     };
@@ -56,14 +56,14 @@ pub(crate) fn whole(
                 if is_shown(&entry) {
                     let mut key = Sum::default();
                     key.mix(entry.key);
-                    add_value(&mut key, shard, index, &entry, now_ms);
+                    db.with_stored(&entry, |stored| add_value(&mut key, stored, &entry, now_ms))?;
                     sum.xor(&key.0);
                 }
             }
         }
     }
 
-    sum.0
+    Ok(sum.0)
 }
 
 /// The fingerprint of one key's value; zeros when it is absent.
@@ -72,7 +72,7 @@ pub(crate) fn of_key(
     index: DbIndex,
     name: &[u8],
     now_ms: UnixTime,
-) -> Digest {
+) -> Result<Digest, ReadError> {
     let key = Key::new(name);
     let shard = locked.shard(key.hash);
     let db = shard.db(index);
@@ -80,9 +80,9 @@ pub(crate) fn of_key(
     if let Some(entry) = db.find(key).map(|slot| db.entry(slot))
         && entry.is_live(now_ms)
     {
-        add_value(&mut sum, shard, index, &entry, now_ms);
+        db.with_stored(&entry, |stored| add_value(&mut sum, stored, &entry, now_ms))?;
     }
-    sum.0
+    Ok(sum.0)
 }
 
 /// An accumulator for computing a digest.
@@ -106,11 +106,10 @@ impl Sum {
     }
 }
 
-fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, now_ms: UnixTime) {
-    let db = shard.db(index);
+fn add_value(sum: &mut Sum, stored: Stored<'_>, entry: &Entry<'_>, now_ms: UnixTime) {
     let mut decompressed = TextBuffer::default();
-    let stored = db.stored(entry).readable(&mut decompressed);
-    let kind = type_of(&stored);
+    let stored = stored.readable(&mut decompressed);
+    let kind = stored.type_of();
     let number: u32 = match kind {
         Type::String => 0,
         Type::List => 1,
@@ -126,7 +125,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
     let mut other = [0; 20];
     match kind {
         Type::String => {
-            if let Some(text) = db.text(entry) {
+            if let Some(text) = stored.text() {
                 sum.mix(text.bytes(&mut TextBuffer::default()));
             }
         }

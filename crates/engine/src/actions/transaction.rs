@@ -82,13 +82,20 @@ impl<'a> Condition<'a> {
         Some(conditions)
     }
 
+    /// Whether the condition reads the key's value.
+    pub(crate) fn compares(&self) -> bool {
+        self.value.is_some()
+    }
+
     /// Whether the condition holds. A comparison fails with WRONGTYPE for a key that is no string.
     pub(crate) fn holds(&self, data: &mut Data<'_>) -> Result<bool> {
         let key = Key::new(self.key);
         let answer = match (data.find(key), self.value) {
-            (Some(slot), Some(value)) => {
-                data.text_at(key, slot)?.bytes(&mut TextBuffer::default()) == value
-            }
+            (Some(_), Some(value)) => data.with_value(key, |data| -> Result<bool> {
+                // An unreadable key may have been evicted.
+                let Some(slot) = data.find(key) else { return Ok(false) };
+                Ok(data.text_at(key, slot)?.bytes(&mut TextBuffer::default()) == value)
+            })??,
             (slot, _) => slot.is_some(),
         };
         Ok(answer == self.wanted)

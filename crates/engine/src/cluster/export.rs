@@ -29,6 +29,7 @@ use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
 use ochre_families::dump::{payload_capacity, rebuild, value_ref};
+use ochre_keyspace::cold::{Fetch, ReadError, Stub};
 use ochre_keyspace::db::{Db, Stored, TextBuffer};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -66,6 +67,14 @@ pub enum SourceError {
     CommandTooLarge,
     /// There is no room for the copy of a value or a command.
     NoMemory,
+    /// A cold value cannot be read.
+    Unreadable,
+}
+
+impl From<ReadError> for SourceError {
+    fn from(error: ReadError) -> Self {
+        if error == ReadError::NoMemory { Self::NoMemory } else { Self::Unreadable }
+    }
 }
 
 impl std::fmt::Display for SourceError {
@@ -75,6 +84,7 @@ impl std::fmt::Display for SourceError {
             Self::LogLost => "The replication log was reset",
             Self::CommandTooLarge => "A logged command is too large",
             Self::NoMemory => "The source has not enough memory for the copy of a large value",
+            Self::Unreadable => "The source cannot read a value from the file of maxdisk",
         })
     }
 }
@@ -102,7 +112,16 @@ struct LargeKey {
 }
 
 impl LargeKey {
-    fn of(db: DbIndex, name: &[u8], stored: &Stored<'_>) -> Option<Self> {
+    fn of(db: DbIndex, name: &[u8], stored: Result<Stored<'_>, Stub>) -> Option<Self> {
+        let stored = match &stored {
+            Ok(stored) => stored,
+            Err(stub) => {
+                // The value is read, decrypted and then encoded.
+                let capacity = 3 * stub.length();
+                let large = || Self { name: (db, name.into()), capacity, can_follow: true };
+                return (stub.length() > LARGE).then(large);
+            }
+        };
         let Stored::Object(value) = stored else { return None };
         (value.original_bytes() > LARGE).then(|| Self {
             name: (db, name.into()),
@@ -141,24 +160,36 @@ impl Stream {
     }
 
     /// Appends the commands that make the target's key equal to the one in `db`.
-    fn push_key(&mut self, index: DbIndex, db: &Db, key: Key<'_>, env: &Env<'_>) {
-        let Some(slot) = db.find(key) else { return self.push(index, &[b"DEL", key.name]) };
+    fn push_key(
+        &mut self,
+        index: DbIndex,
+        db: &Db,
+        key: Key<'_>,
+        env: &Env<'_>,
+        fetch: Option<&Fetch>,
+    ) -> Result<(), ReadError> {
+        let Some(slot) = db.find(key) else {
+            self.push(index, &[b"DEL", key.name]);
+            return Ok(());
+        };
         let entry = db.entry(slot);
-        let mut buffer = TextBuffer::default();
-        let stored = db.stored(&entry);
-        let value = value_ref(&stored, &mut buffer);
 
         // RESTORE would keep a blessing that an earlier version of the key had.
         if self.blessed.remove(&(index, key.name.into())) {
             self.push(index, &[b"DEL", key.name]);
         }
-        for words in rebuild(key.name, value, entry.expiry, env, payload_capacity(&stored)) {
-            self.of(index).push(words.into_iter().map(Into::into).collect());
-        }
+        db.with_fetched(&entry, fetch, |stored| {
+            let mut buffer = TextBuffer::default();
+            let value = value_ref(&stored, &mut buffer);
+            for words in rebuild(key.name, value, entry.expiry, env, payload_capacity(&stored)) {
+                self.of(index).push(words.into_iter().map(Into::into).collect());
+            }
+        })?;
         if entry.is_blessed() {
             self.push(index, &ochre_families::bless::command(key.name));
             self.blessed.insert((index, key.name.into()));
         }
+        Ok(())
     }
 }
 
@@ -305,6 +336,7 @@ impl Exporter {
         let queued = self.names.len();
         let Some(large) = self.push_small_keys() else { return Ok(None) };
         self.worker.runner.leave();
+        let large = large?;
 
         let bytes = large.as_ref().map_or(0, |large| large.capacity);
         let room = room::for_export(self.engine, &mut self.worker, &mut self.claim, bytes);
@@ -312,7 +344,8 @@ impl Exporter {
         match (large, &room) {
             (None, _) => {}
             (Some(large), Ok(_)) => {
-                let Some(()) = self.push_large_key(large) else { return Ok(None) };
+                let Some(pushed) = self.push_large_key(large) else { return Ok(None) };
+                pushed.inspect_err(|_| self.worker.runner.leave())?;
             }
             (Some(large), Err(Shortage::Wait)) => self.names.push_front(large.name),
             (Some(_), Err(Shortage::Refused)) => return Err(SourceError::NoMemory),
@@ -390,16 +423,17 @@ impl Exporter {
 
     /// Serializes a batch of queued keys. Stops at a large key, and returns it. The outer
     /// `None` means that the server stops.
-    fn push_small_keys(&mut self) -> Option<Option<LargeKey>> {
+    fn push_small_keys(&mut self) -> Option<Result<Option<LargeKey>, ReadError>> {
         let Self { engine, worker, names, followed, out, .. } = self;
         let batch = names.iter().take(BATCH_KEYS);
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
+        let fetch = read_ahead(engine, batch.clone().map(|(db, _)| *db).zip(&keys));
         let mut locked = admit::blocking(engine, worker, Scope::Read(&keys), |_| true)?;
         worker.work.writes = false;
 
         let mut done = 0;
         let mut large = None;
-        worker.with_data(engine, &mut locked, Caller::server(0), |data| {
+        let pushed = worker.with_data(engine, &mut locked, Caller::server(0), |data| {
             // Compression would multiply the time under the locks.
             let env = Env { compress: false, ..*data.env };
             for ((db, name), key) in batch.zip(&keys) {
@@ -408,25 +442,26 @@ impl Exporter {
                     // An expired key is sent, too. Its deletion follows as a change.
                     let table = data.db_of(*key);
                     let stored = table.find(*key).map(|at| table.stored(&table.entry(at)));
-                    large = stored.and_then(|stored| LargeKey::of(*db, name, &stored));
+                    large = stored.and_then(|stored| LargeKey::of(*db, name, stored));
                     if large.is_some() || out.commands.allocated() >= BATCH_BYTES {
                         break;
                     }
-                    out.push_key(*db, data.db_of(*key), *key, &env);
+                    out.push_key(*db, data.db_of(*key), *key, &env, fetch.as_ref())?;
                 }
                 done += 1;
             }
+            Ok(())
         });
 
         commit(engine, worker, &mut locked, 0);
         drop(locked);
 
         names.drain(..done + usize::from(large.is_some()));
-        Some(large)
+        Some(pushed.map(|()| large))
     }
 
     /// Serializes a large key, and forwards its logged commands from then on if it can.
-    fn push_large_key(&mut self, large: LargeKey) -> Option<()> {
+    fn push_large_key(&mut self, large: LargeKey) -> Option<Result<(), ReadError>> {
         let LargeKey { name: (db, name), can_follow, .. } = large;
         let Self { engine, worker, out, .. } = self;
         let key = Key::new(&name);
@@ -445,16 +480,36 @@ impl Exporter {
             // While the key is detached, only its own clients wait.
             execution.detach(engine, worker, &[key], false, None);
         }
-        worker.with_data(engine, &mut execution.locked, Caller::server(db), |data| {
-            out.push_key(db, data.db_of(key), key, data.env);
+        let pushed = worker.with_data(engine, &mut execution.locked, Caller::server(db), |data| {
+            out.push_key(db, data.db_of(key), key, data.env, None)
         });
         execution.attach(engine, worker);
         drop(execution);
         if can_follow {
             self.followed.entry(name).or_default().insert(db, offset);
         }
-        Some(())
+        Some(pushed)
     }
+}
+
+/// Reads the small cold values of a batch together, while no shard is locked. What it misses is read in place.
+fn read_ahead<'a>(
+    engine: &Engine,
+    keys: impl Iterator<Item = (DbIndex, &'a Key<'a>)>,
+) -> Option<Fetch> {
+    let shards = &engine.shards;
+    let store = shards.cold.store()?;
+    let stubs = keys.filter_map(|(db, key)| {
+        shards.read_soon(shards.of(key.hash), |shard| shard.db(db).stub_of(*key))?
+    });
+
+    let mut bytes = 0;
+    let fits = |stub: &Stub| {
+        bytes += stub.length();
+        stub.length() <= LARGE && bytes <= BATCH_BYTES
+    };
+    let stubs = Vec::from_iter(stubs.take_while(fits));
+    (!stubs.is_empty()).then(|| store.read(stubs).ok())?
 }
 
 impl Drop for Exporter {

@@ -243,6 +243,14 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "on",
         ),
         sub(
+            "cold",
+            3,
+            NONE,
+            cold,
+            "Sets whether each command spills the values of its keys, or checks the counts of cold values.",
+            "<ALWAYS | NORMAL | CHECK>",
+        ),
+        sub(
             "replace-dictionary",
             2,
             NONE,
@@ -451,6 +459,23 @@ fn replace_dictionary(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Resu
     Ok(())
 }
 
+/// CHECK replies with the bytes of the file that only a snapshot or a flushed database still refers to.
+fn cold(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let cold = &cx.engine.shards.cold;
+    let store = cold.store().ok_or(ReplyError::fixed("ERR maxdisk is 0"))?;
+    if is(args[2], "check") {
+        let others = under_all_locks(cx, |locked| ochre_keyspace::cold::check(locked, store));
+        let others = others.ok_or(ReplyError::fixed("ERR the counts of cold values are wrong"))?;
+        cx.reply().integer(others as i64);
+    } else if is(args[2], "always") || is(args[2], "normal") {
+        cold.spills_always.store(is(args[2], "always"), Ordering::Relaxed);
+        cx.reply().ok();
+    } else {
+        return Err(SYNTAX);
+    }
+    Ok(())
+}
+
 fn slow_commands(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = ochre_command::args::int(args[2])? != 0;
     cx.engine.debug.all_are_slow.store(on, Ordering::Relaxed);
@@ -492,7 +517,7 @@ fn under_all_locks<R>(cx: &mut Context<'_>, with: impl FnOnce(&mut Locked<'stati
 fn all_digest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let now = cx.worker.now.unix_ms;
     let hidden = cx.worker.hidden_slots(cx.engine);
-    let sum = under_all_locks(cx, |locked| digest::whole(locked, hidden.as_ref(), now));
+    let sum = under_all_locks(cx, |locked| digest::whole(locked, hidden.as_ref(), now))?;
     cx.reply().status(digest::hex(&sum));
     Ok(())
 }
@@ -500,12 +525,12 @@ fn all_digest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn value_digest(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = cx.session.db;
     let now = cx.worker.now.unix_ms;
-    let sums: Vec<String> = under_all_locks(cx, |locked| {
+    let sums = under_all_locks(cx, |locked| -> Result<Vec<String>> {
         args[2..]
             .iter()
-            .map(|name| digest::hex(&digest::of_key(locked, index, name, now)))
+            .map(|name| Ok(digest::hex(&digest::of_key(locked, index, name, now)?)))
             .collect()
-    });
+    })?;
     let mut reply = cx.reply();
     reply.array(sums.len());
     for sum in sums {
@@ -547,16 +572,19 @@ fn object(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let key = Key::new(args[2]);
         let db = locked.db(index, key);
         let entry = db.entry(db.find(key)?);
-        let encoding = ochre_families::object::encoding_name(&db.stored(&entry), compat);
-        let length = ochre_families::object::serialized_length(&db.stored(&entry), compress);
         let idle = clock.idle_seconds(entry.access);
-        Some(format!(
-            "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{} \
-             lru_seconds_idle:{idle}",
-            entry.access
-        ))
+        let place = if db.stub_of(key).is_some() { " cold:1" } else { "" };
+        Some(db.with_stored(&entry, |stored| {
+            let encoding = ochre_families::object::encoding_name(&stored, compat);
+            let length = ochre_families::object::serialized_length(&stored, compress);
+            format!(
+                "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{} \
+                 lru_seconds_idle:{idle}{place}",
+                entry.access
+            )
+        }))
     });
-    cx.reply().status(text.ok_or(NO_SUCH_KEY)?);
+    cx.reply().status(text.ok_or(NO_SUCH_KEY)??);
     Ok(())
 }
 

@@ -48,6 +48,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
                 Shown::Default => all || default,
                 Shown::All => all,
                 Shown::Modules => names("everything") || names("modules"),
+                Shown::Disk => (all || default) && cx.engine.shards.cold.store().is_some(),
                 Shown::ByName => false,
             }
     };

@@ -134,11 +134,15 @@ fn label(bucket: usize) -> String {
 
 /// Returns an entry's index in [`TYPES`] and its size; `None` for types without a histogram.
 fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
-    if let Some(text) = db.text(entry) {
+    let mut buffer = TextBuffer::default();
+    let stored = match db.stored(entry) {
+        Ok(stored) => stored.readable(&mut buffer),
+        // Only a string can be cold.
+        Err(stub) => return Some((0, stub.length())),
+    };
+    if let Some(text) = stored.text() {
         return Some((0, text.length()));
     }
-    let mut buffer = TextBuffer::default();
-    let stored = db.stored(entry).readable(&mut buffer);
     let list = || stored.list().map(|list| (1, list.len()));
     let set = || stored.set().map(|set| (2, set.len()));
     let zset = || stored.zset().map(|zset| (3, zset.len()));

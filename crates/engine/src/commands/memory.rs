@@ -162,7 +162,8 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if ledger::calls_for(Response::HoldWrites) {
         findings.push("The container or the machine is full. INFO memory lists the holders.");
     }
-    if maxmemory > 0 && ochre_base::memory::counted() > maxmemory - maxmemory / 10 {
+    let spillable = cx.engine.shards.cold.hot_bytes.load(std::sync::atomic::Ordering::Relaxed);
+    if maxmemory > 0 && ochre_base::memory::counted() > spillable + maxmemory - maxmemory / 10 {
         findings.push("Less than a tenth of maxmemory is left.");
     }
     if ochre_base::memory::peak() > used.saturating_mul(3) / 2 {

@@ -10,7 +10,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_command::spec::{Copies, Flags, Group, KeyFlags, KeySpec, Special};
-use ochre_command::{ReplyError, Result};
+use ochre_command::{ReplyError, Result, cold};
 use ochre_config::Compat;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
@@ -22,6 +22,7 @@ use crate::request::admit::{self, HandlerError, HandlerResult, Scope};
 use crate::request::commit::commit;
 use crate::request::detach;
 use crate::request::execution::Execution;
+use crate::request::fetch::{self, Databases};
 use crate::request::queue::{self, Command, Summary};
 use crate::session::Watch;
 use crate::state::multi::Multi;
@@ -166,7 +167,9 @@ fn exec(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> HandlerResult {
     let conditions = conditions(cx, args).inspect_err(|_| drop_watches(cx.engine, cx.session))?;
 
     let watches = std::mem::take(&mut cx.session.watches);
+    let carried = cx.worker.work.fetches.len();
     let result = run_queue(cx, &mut multi, &watches, &conditions);
+    fetch::end_transaction(cx, carried);
     if matches!(result, Err(HandlerError::Retry(_))) {
         // EXEC runs again, so the transaction must be as it was.
         cx.session.multi = Some(multi);
@@ -226,6 +229,15 @@ fn all_hold(
     verdict.map_err(aborted)
 }
 
+/// The keys whose values a transaction reads.
+fn read_keys<'q>(cx: &Context<'_>, multi: &'q Multi, conditions: &[Condition<'q>]) -> Vec<Key<'q>> {
+    let queue =
+        multi.queue.iter().map(|queued| (cx.engine.registry.row(queued.row), queued.args()));
+    let queue = queue.filter(|(row, _)| fetch::uses_values(row));
+    let compared = conditions.iter().filter(|it| it.compares()).map(|it| Key::new(it.key));
+    queue.flat_map(|(row, args)| cold::read_keys(&row.spec, &args)).chain(compared).collect()
+}
+
 /// Locks, runs and commits a transaction.
 fn run_queue(
     cx: &mut Context<'_>,
@@ -241,6 +253,11 @@ fn run_queue(
 
     let writes = flags.contains(Flags::WRITE);
     let scope = if summary.is_exclusive { Scope::Exclusive } else { Scope::of(&keys, writes) };
+    let databases = if summary.crosses_databases { Databases::All } else { Databases::Selected };
+    let read_keys = if fetch::may_wait(cx) { read_keys(cx, multi, conditions) } else { Vec::new() };
+    if !read_keys.is_empty() {
+        fetch::before_sequence(cx, &read_keys, databases)?;
+    }
     let mut locked = admit::sequence(cx, scope)?;
     let is_long = summary.may_be_long
         && !locked.is_exclusive()
@@ -267,6 +284,13 @@ fn run_queue(
         return Ok(());
     }
 
+    if !read_keys.is_empty() {
+        let fetched = fetch::for_transaction(cx, &mut locked, &read_keys, databases);
+        // A cache has evicted the keys that it cannot read.
+        commit(engine, cx.worker, &mut locked, cx.session.db);
+        fetched.map_err(aborted)?;
+    }
+
     // Neither a session command nor the test of the watches can be repeated.
     let mut execution = Execution::begin(cx, locked, is_only_data && watches.is_empty());
     // A session command may release the locks, which it cannot do with detached keys.
@@ -277,7 +301,7 @@ fn run_queue(
         execution.detach(engine, cx.worker, &keys, writes, None);
     }
 
-    drop(keys);
+    drop((keys, read_keys));
     let result = queue::run(cx, &mut execution, multi, &summary);
     if cx.worker.is_abandoned {
         cx.out.retract(execution.reply_start);

@@ -1,4 +1,4 @@
-//! Eviction of keys while memory is above `maxmemory`.
+//! Makes room while memory is above `maxmemory`: compresses, then spills, and only then evicts.
 //!
 //! Only data counts: see [`ochre_base::memory`]. A value on its way to the lazy-free thread, and the
 //! part of an index that an evicted key leaves behind, no longer count.
@@ -8,14 +8,17 @@ use ochre_base::memory::{self, Working};
 use ochre_command::Key;
 use ochre_command::data::Class;
 use ochre_keyspace::admission::Refusal;
+use ochre_keyspace::cold::{self, Halt};
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::curve::Cache;
 use ochre_keyspace::evict::{Order, Victim};
 
 use super::compression::{self, Foreground};
+use super::spill;
 use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::state::pause::Pause;
+use crate::state::wait::{self, Reason};
 use crate::worker::{Caller, Worker};
 
 /// The size from which the eviction for a command may exceed its time budget, in bytes.
@@ -30,13 +33,13 @@ pub enum Room {
     Evicting,
     /// Memory is above the limit, and the server must not change its data now. Commands may run.
     Suspended,
-    /// Memory is above the limit, but compression is about to free some. Writes should wait for it.
-    Compressing,
-    /// Memory is above the limit, and no key can be evicted.
-    Full,
+    /// Memory is above the limit, but compression or the disk is about to free some. Writes should wait for it.
+    Awaited(&'static Reason),
+    /// Memory is above the limit, no key can be evicted, and no value is spilled for this reason.
+    Full(Halt),
 }
 
-/// Compresses and then evicts keys, until memory is below `maxmemory` or the time budget runs out. Fails
+/// Compresses, spills and then evicts keys, until memory is below `maxmemory` or the time budget runs out. Fails
 /// if the keys to evict are in use. Call `Worker::enter` first.
 ///
 /// A large command is about to store `new_bytes`, and frees as much even after the time budget.
@@ -48,30 +51,44 @@ pub fn make_room(
     new_bytes: usize,
 ) -> Result<Room, Refusal> {
     // A replica leaves eviction to its primary, and compresses between the batches of the stream.
-    if leaves_eviction(worker) || !worker.is_over_maxmemory() {
+    let has_disk = engine.shards.cold.store().is_some();
+    if (leaves_eviction(worker) && !has_disk) || !worker.is_over_maxmemory() {
         return Ok(Room::Enough);
+    }
+    let start = engine.host.ticks_ns();
+    let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
+    let most = (new_bytes >= LARGE_COMMAND).then(|| memory::counted().saturating_sub(new_bytes));
+    // After the time budget the command proceeds, as in Redis while eviction makes progress.
+    let may_stop = || {
+        engine.host.ticks_ns() - start > timeout
+            && most.is_none_or(|most| memory::counted() <= most)
+    };
+
+    if leaves_eviction(worker) {
+        return Ok(spill(engine, worker, may_stop).unwrap_or(Room::Enough));
     }
     // CLIENT PAUSE promises that the data stays as it is.
     if worker.lacks_lead() || engine.pause(worker.now.steady_ms) != Pause::Off {
-        return Ok(Room::Suspended);
+        return Ok(spill(engine, worker, may_stop).unwrap_or(Room::Suspended));
     }
 
     if let Some(room) = cool(engine, worker, Urgency::BeforeEviction) {
         return Ok(room);
     }
-    let start = engine.host.ticks_ns();
     if engine.compressor.will_free_memory(&engine.shards.compression, start) {
         compression::start_round(engine);
-        return Ok(Room::Compressing);
+        return Ok(Room::Awaited(&wait::COMPRESSION));
     }
 
+    let mut halt = match spill(engine, worker, may_stop) {
+        Ok(room) => return Ok(room),
+        Err(halt) => halt,
+    };
     if !worker.runtime.evicts() || worker.runtime.settings.import_mode {
-        return Ok(verdict_without_victim(engine, worker));
+        return Ok(verdict_without_victim(engine, worker, halt));
     }
 
     let order = order_of(worker);
-    let timeout = timeout_ns(worker.runtime.settings.eviction_tenacity);
-    let most = (new_bytes >= LARGE_COMMAND).then(|| memory::counted().saturating_sub(new_bytes));
     let mut evicted = 0u64;
 
     let room = loop {
@@ -81,7 +98,7 @@ pub fn make_room(
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
                 Ok(Some(victim)) => victim,
-                Ok(None) => break Ok(verdict_without_victim(engine, worker)),
+                Ok(None) => break Ok(verdict_without_victim(engine, worker, halt)),
                 Err(refusal) => break Err(refusal),
             };
 
@@ -95,23 +112,40 @@ pub fn make_room(
             }
         }
         commit(engine, worker, &mut locked, db);
-        drop(working);
+        drop((locked, working));
 
         evicted += 1;
         if !worker.is_over_maxmemory() {
             break Ok(Room::Enough);
         }
-        // After the time budget the command proceeds, as in Redis while eviction makes progress.
-        if evicted.is_multiple_of(16)
-            && engine.host.ticks_ns() - start > timeout
-            && most.is_none_or(|most| memory::counted() <= most)
-        {
+        // An evicted stub frees little memory, but its place on the disk takes a hot value.
+        if has_disk {
+            match spill(engine, worker, may_stop) {
+                Ok(room) => break Ok(room),
+                Err(next) => halt = next,
+            }
+        }
+        if evicted.is_multiple_of(16) && may_stop() {
             break Ok(Room::Evicting);
         }
     };
 
     engine.stats(worker.index).evicted_keys += evicted;
     room
+}
+
+/// Spills until memory is below `maxmemory`, or `may_stop` says so. Fails if another remedy is needed.
+fn spill(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    may_stop: impl Fn() -> bool,
+) -> Result<Room, Halt> {
+    match spill::run(engine, worker, may_stop) {
+        Ok(true) => Ok(Room::Enough),
+        Ok(false) => Ok(Room::Evicting),
+        Err(Halt::Disk(cold::Refusal::Busy)) => Ok(Room::Awaited(&wait::SPILL)),
+        Err(halt) => Err(halt),
+    }
 }
 
 /// Like [`make_room`], for a worker that is outside the gate and holds no lock.
@@ -142,8 +176,12 @@ fn leaves_eviction(worker: &Worker) -> bool {
     worker.follows && worker.runtime.settings.replica.ignore_maxmemory
 }
 
-/// The most bytes that eviction could give back to the process.
-pub(crate) fn evictable_bytes(engine: &Engine, worker: &Worker) -> usize {
+/// The most bytes that spills and evictions could give back to the process.
+pub(crate) fn freeable_bytes(engine: &'static Engine, worker: &mut Worker) -> usize {
+    evictable_bytes(engine, worker).max(spill::spillable_bytes(engine, worker))
+}
+
+fn evictable_bytes(engine: &Engine, worker: &Worker) -> usize {
     let runtime = &worker.runtime;
     let may_evict = runtime.evicts() && !runtime.settings.import_mode && !engine.loading.is_on();
     if !may_evict || leaves_eviction(worker) || worker.is_replaying() {
@@ -242,14 +280,15 @@ fn cool(engine: &'static Engine, worker: &mut Worker, urgency: Urgency) -> Optio
     let has_stopped = compression.cool(&Foreground(engine), urgency, is_enough);
 
     if worker.is_over_maxmemory() {
-        (has_stopped && compression.has_raw_keys(urgency)).then_some(Room::Compressing)
+        (has_stopped && compression.has_raw_keys(urgency))
+            .then_some(Room::Awaited(&wait::COMPRESSION))
     } else {
         Some(Room::Enough)
     }
 }
 
 /// Compresses even the hot keys, and refuses writes if that does not help.
-fn verdict_without_victim(engine: &'static Engine, worker: &mut Worker) -> Room {
+fn verdict_without_victim(engine: &'static Engine, worker: &mut Worker, halt: Halt) -> Room {
     if let Some(room) = cool(engine, worker, Urgency::BeforeRefusal) {
         return room;
     }
@@ -260,9 +299,9 @@ fn verdict_without_victim(engine: &'static Engine, worker: &mut Worker) -> Room 
         Room::Enough
     } else if compression.is_on() && compression.has_raw_keys(Urgency::BeforeEviction) {
         // Cooling has skipped a busy shard.
-        Room::Compressing
+        Room::Awaited(&wait::COMPRESSION)
     } else {
-        Room::Full
+        Room::Full(halt)
     }
 }
 

@@ -8,3 +8,4 @@ pub mod field_expiry;
 pub mod own_keys;
 pub mod prefixes;
 pub mod recording;
+pub mod spill;

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use ochre_base::clock::SteadyTime;
 use ochre_base::pacer::{Pace, Pacer};
-use ochre_keyspace::detach::type_of;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_observe::prefixes::{Group, Prefixes};
@@ -149,11 +148,7 @@ impl Walker {
         let before = self.visited;
         for _ in 0..BUCKETS {
             cursor = db.scan(cursor, |entry| {
-                self.add(
-                    entry.key,
-                    type_of(&db.stored(&entry)).name(),
-                    db.entry_bytes(&entry) as u64,
-                );
+                self.add(entry.key, db.type_of(&entry).name(), db.entry_bytes(&entry) as u64);
             });
             if cursor == 0 {
                 break;

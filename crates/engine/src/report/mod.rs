@@ -6,6 +6,7 @@
 
 mod activity;
 mod cache;
+mod cold;
 mod durability;
 mod group;
 mod health;
@@ -66,6 +67,8 @@ pub enum Shown {
     All,
     /// INFO shows the section with `everything` or `modules`, or by name, as Redis shows a module's.
     Modules,
+    /// INFO shows the section by name, and with `maxdisk` like a default one.
+    Disk,
     /// INFO shows the section only by name, because Redis and Valkey do not have it.
     ByName,
 }
@@ -105,6 +108,7 @@ const SECTIONS: &[Section] = &[
     Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
     Section::new("Search",       Shown::Modules, 0,            process::search),
     Section::new("Cache",        Shown::ByName,  KEYS,         cache::section),
+    Section::new("Cold",         Shown::Disk,    0,            cold::section),
     Section::new("Health",       Shown::ByName,  FACTS,        health::section),
 ];
 

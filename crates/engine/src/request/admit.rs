@@ -22,6 +22,7 @@ use ochre_base::recipient::Recipient;
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::queue::{Need, Wait as Request};
 use ochre_keyspace::admission::{Obstacle, Refusal};
+use ochre_keyspace::cold::Stub;
 use ochre_keyspace::detach::KEYS_MAX;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::shard::Shard;
@@ -69,18 +70,31 @@ impl<'a> Scope<'a> {
 /// The box keeps a `Result` with this error in a register on the hot path.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct Retry(Box<(Refusal, Need)>);
+pub(crate) struct Retry(Box<Cause>);
+
+/// The reason for a [`Retry`].
+#[derive(Debug)]
+pub(crate) enum Cause {
+    /// The command was not admitted to the data that it needs.
+    Admission(Refusal, Need),
+    /// The command needs these cold values.
+    Disk(Vec<Stub>),
+}
 
 impl Retry {
     /// The retry of a command that has asked for `scope`.
     #[cold]
     #[inline(never)]
     pub(crate) fn new(refusal: Refusal, scope: Scope<'_>) -> Self {
-        Self(Box::new((refusal, scope.need())))
+        Self(Box::new(Cause::Admission(refusal, scope.need())))
     }
 
-    /// The reason for the retry, and the data that the command waits for.
-    pub(crate) fn into_parts(self) -> (Refusal, Need) {
+    /// The retry of a command that waits for cold values.
+    pub(crate) fn for_disk(stubs: Vec<Stub>) -> Self {
+        Self(Box::new(Cause::Disk(stubs)))
+    }
+
+    pub(crate) fn into_cause(self) -> Cause {
         *self.0
     }
 }

@@ -34,7 +34,7 @@ use crate::actions::history::{self, Position};
 use crate::actions::tracking;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::maintenance::eviction;
+use crate::maintenance::{eviction, spill};
 use crate::request::batch::Processed;
 use crate::request::parallel::ParallelApply;
 use crate::request::replayed::allow_all;
@@ -84,6 +84,7 @@ impl Applier {
         let done = parallel.process(cx, parser, bytes);
 
         eviction::compress_applied(engine, worker);
+        spill::after_applied(engine, worker);
 
         // The primary gets no replies.
         self.out.retract(0);

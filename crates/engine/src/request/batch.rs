@@ -19,7 +19,7 @@ use crate::engine::Engine;
 use crate::request::detach::SLOW_NS;
 use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
 use crate::request::run::{Step, execute};
-use crate::request::{replayed, room};
+use crate::request::{fetch, replayed, room};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
 use crate::state::snapshots::Work;
@@ -111,6 +111,7 @@ pub fn process(
     worker.work.writer = session.id();
     let cx = &mut Context { engine, worker, session, out, outer_locks: None };
     let mut result = Processed::default();
+    fetch::carry_in(cx);
 
     loop {
         let input = &mut input[result.consumed..];
@@ -153,6 +154,7 @@ pub fn process(
         break;
     }
 
+    fetch::carry_out(cx);
     if !(cx.worker.keeps_turn && cx.worker.runner.is_exclusive()) {
         cx.worker.runner.leave();
     }
@@ -346,6 +348,12 @@ fn run_all(
             cx.worker.known_log_end = Some(cx.session.written_to);
         }
         if step == Step::Wait {
+            if !cx.worker.lacked.is_empty() {
+                let stubs = std::mem::take(&mut cx.worker.lacked);
+                let later = commands[at + 1..].iter();
+                let later = later.filter_map(|it| Some((it.row?, &all_args[it.args.clone()])));
+                fetch::begin(cx, stubs, later);
+            }
             return consumed;
         }
 

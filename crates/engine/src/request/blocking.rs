@@ -39,7 +39,7 @@ use crate::cluster::route;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::commit;
-use crate::request::handler::{Call, call_handler};
+use crate::request::handler::{Call, call_handler, keys_of};
 use crate::session::{Blocked, NextStep, Session, Wait};
 use crate::state::clients::FLAG_BLOCKED;
 use crate::state::mailbox::Message;
@@ -333,7 +333,7 @@ fn run_for(
             acl::still_allows(engine, waiter, row, args, data.env.compat)?;
         }
         let may_block = matches!(command.wants, Type::Module(_));
-        let call = Call { row, args, keys: &[], may_block };
+        let call = Call { row, args, keys: &keys_of(row, args), may_block, is_hot: false };
         // The writer's budget does not limit the waiter's reply.
         let result =
             token::with_separate_budget(|| call_handler(data, call, reply.reply(protocol)));

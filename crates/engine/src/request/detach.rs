@@ -62,7 +62,7 @@ fn has_much_to_do(
     let has_large_part = || {
         let value = |key: &Key<'_>| {
             let db = locked.db(cx.session.db, *key);
-            Some(db.stored(&db.entry(db.find(*key)?)))
+            db.stored(&db.entry(db.find(*key)?)).ok()
         };
         let values: SmallVec<_, 4> = keys.iter().map(value).collect();
         visits_large_part(

@@ -34,6 +34,8 @@ pub(crate) struct Call<'a> {
     pub(crate) keys: &'a [Key<'a>],
     /// The command may block its client: it is not part of a script or transaction.
     pub(crate) may_block: bool,
+    /// No key is cold, as the caller has seen under these locks. That saves a second lookup.
+    pub(crate) is_hot: bool,
 }
 
 /// The keys that a command names.
@@ -95,16 +97,19 @@ pub(crate) fn run_data(
     result
 }
 
-/// Calls a data command's handler, and collects its effects. An error rolls the reply back.
+/// Calls a data command's handler with its cold values in memory, and collects its effects. An error rolls the reply back.
 #[inline(always)]
 pub(crate) fn call_handler(
     data: &mut Data<'_>,
-    Call { row, args, keys, may_block }: Call<'_>,
+    Call { row, args, keys, may_block, is_hot }: Call<'_>,
     mut reply: Reply<'_>,
 ) -> Result<Option<Box<Block>>> {
     let before = data.begin();
     data.work.writes = row.spec.flags.contains(Flags::WRITE);
     let start = reply.len();
+    let has_disk = data.env.shards.cold.store().is_some();
+    let borrowed =
+        if has_disk && !is_hot { data.open_door(&row.spec, args, keys)? } else { Vec::new() };
 
     let db = data.db;
     let lent = Data { keys, ..data.lend(db) };
@@ -120,6 +125,9 @@ pub(crate) fn call_handler(
     };
     let result = result.map(|()| ctx.block.take());
     drop(ctx);
+    if has_disk {
+        data.close_door(borrowed, keys);
+    }
 
     debug_assert!(
         !data.work.writes

@@ -4,7 +4,7 @@
 //! 2. [`prefetch`] loads the keys' memory into the CPU cache.
 //! 3. `gate` refuses, queues or delays a command. Its table `RULES` lists every reason.
 //! 4. [`room`] takes the memory for a large one.
-//! 5. `admit` gives it its locks and its time, or a ticket.
+//! 5. `admit` gives it its locks and its time, or a ticket. `fetch` lets it wait for cold values.
 //! 6. `handler` runs it.
 //! 7. `commit` makes all its effects visible.
 //!
@@ -24,6 +24,7 @@ pub(crate) mod commit;
 pub mod delivery;
 pub(crate) mod detach;
 pub(crate) mod execution;
+pub(crate) mod fetch;
 pub(crate) mod gate;
 pub(crate) mod handler;
 pub mod parallel;

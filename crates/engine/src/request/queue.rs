@@ -44,6 +44,8 @@ pub(crate) struct Summary {
     pub(crate) is_only_data: bool,
     /// A command may visit many elements.
     pub(crate) may_be_long: bool,
+    /// A command may use another database than the one that is selected now.
+    pub(crate) crosses_databases: bool,
     sets_reply_mode: bool,
 }
 
@@ -69,6 +71,7 @@ impl Summary {
         let mut flags = Flags::empty();
         let (mut goes_beyond, mut may_be_long, mut sets_reply_mode) = (false, false, false);
         let mut is_only_data = true;
+        let mut crosses_databases = false;
 
         keys.reserve(multi.queue.len());
         for queued in &multi.queue {
@@ -78,13 +81,15 @@ impl Summary {
             goes_beyond |= handler::goes_beyond(row, own_keys);
             may_be_long |= detach::may_be_long(cx, row, args);
             sets_reply_mode |= row.spec.special == Special::ClientReply;
+            crosses_databases |=
+                row.spec.special == Special::Select || row.spec.databases.may_cross();
             is_only_data &= matches!(row.run, Run::Data);
         }
 
         let is_exclusive = goes_beyond
             || flags.contains(Flags::RUNS_SCRIPT)
             || flags.contains(Flags::UNKNOWN_COMPANIONS);
-        Self { flags, is_exclusive, is_only_data, may_be_long, sets_reply_mode }
+        Self { flags, is_exclusive, is_only_data, may_be_long, crosses_databases, sets_reply_mode }
     }
 
     /// As in Redis, CLIENT REPLY acts on the rest of the array, which may therefore stay incomplete.
@@ -243,7 +248,7 @@ fn run_one(
     match row.run {
         Run::Data => {
             cx.worker.work.large_argument = queued.large.clone();
-            let call = Call { row, args, keys, may_block: false };
+            let call = Call { row, args, keys, may_block: false, is_hot: false };
             drop(run::run_for_client(cx, &mut execution.locked, call));
             cx.worker.work.large_argument = None;
         }

@@ -12,7 +12,7 @@
 //!
 //! **The end of all memory** stops a result such as that of SUNIONSTORE, because otherwise the kernel would kill the
 //! process. No such write is skipped: a file does not load, and a replica applies nothing more until it has a snapshot.
-//! Its data is torn meanwhile ([`crate::state::loading::Loading::is_torn`]).
+//! Its data is torn meanwhile ([`crate::state::loading::Loading::is_torn`]). The same holds for a write whose cold value cannot be read.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -91,7 +91,10 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
 
     let is_membership = error.0 == UNKNOWN_MEMBERSHIP.0;
     let lacks_memory = token::was_denied();
-    let refused = refused || is_membership || lacks_memory;
+    let is_unreadable = error.code() == "IOERR";
+    // This server has failed, and not the command. So the write must not be skipped.
+    let leaves_gap = lacks_memory || is_unreadable;
+    let refused = refused || is_membership || leaves_gap;
     let is_replica = engine.primary_link.is_on() || cx.worker.source == Source::Primary;
     // A replica's file has its primary's commands, known or not. A full synchronization follows.
     let is_skipped = (is_replica && engine.loading.is_on())
@@ -99,7 +102,10 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     if cx.worker.source == Source::File && lacks_memory {
         return cx.worker.replay_outcome.refuse(OVER_BUDGET.0.into());
     }
-    if cx.worker.source == Source::File && stops(row, refused, error) && !is_skipped {
+    if cx.worker.source == Source::File
+        && stops(row, refused, error)
+        && (is_unreadable || !is_skipped)
+    {
         cx.worker.replay_outcome.refuse(text);
         return;
     }
@@ -127,16 +133,16 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         trace::emit(|| Trace::StreamError { error: line.clone() });
     }
 
-    if lacks_memory {
+    if leaves_gap {
         engine.loading.mark_torn();
         // A reader may have passed the gate, and wait for this write's locks.
         engine.shards.raise_version();
-        engine.primary_link.note_lack(token::lacked());
+        engine.primary_link.note_lack(if lacks_memory { token::lacked() } else { 0 });
         cx.worker.replay_outcome.refuse(text.clone());
     }
 
     let is_write = is_membership
-        || lacks_memory
+        || leaves_gap
         || row.is_none_or(|row| row.spec.flags.contains(Flags::WRITE))
         || selects(row);
     // A writable replica's own clients may have caused a command to fail.
@@ -154,6 +160,8 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
         } else if lacks_memory {
             "This replica has no memory for a write of its primary, and may have a part of its transaction. \
              Until its next full synchronization, it serves no reads, saves nothing, and no failover chooses it."
+        } else if is_unreadable {
+            "This replica cannot read a value for a write of its primary. It serves no reads, and fetches a snapshot."
         } else {
             "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
              does not count it, and it ranks last in a failover."

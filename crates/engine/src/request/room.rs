@@ -139,7 +139,7 @@ fn press(
 ) -> Result<(), Shortage> {
     // Clients that do not read would take all that eviction frees, so beyond a share they are closed instead.
     let is_flooded = ledger::bytes::<holder::Output>() > ledger::size() / 4;
-    let evictable = if is_flooded { 0 } else { eviction::evictable_bytes(engine, worker) };
+    let evictable = if is_flooded { 0 } else { eviction::freeable_bytes(engine, worker) };
     let gives_up = match claim {
         None => lack.bytes + want.later > evictable + lack.returnable.saturating_sub(want.own),
         Some(claim) => claim.age() >= WAIT_MAX,

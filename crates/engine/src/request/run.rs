@@ -12,13 +12,13 @@ use ochre_keyspace::lock::Locked;
 use crate::actions::{inbox, monitor, output_limit, tracking, transaction};
 use crate::cluster::{self, gather};
 use crate::context::Context;
-use crate::request::admit::{self, HandlerError, Retry, Scope};
+use crate::request::admit::{self, Cause, HandlerError, Retry, Scope};
 use crate::request::commit::commit;
 use crate::request::execution::Execution;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
 use crate::request::room::{self, Reservation, Shortage};
-use crate::request::{blocking, detach, replayed, services, watch};
+use crate::request::{blocking, detach, fetch, replayed, services, watch};
 use crate::session::{ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::multi::Multi;
@@ -202,7 +202,7 @@ fn with_own_memory<R>(
     result
 }
 
-/// Handles a command that could not get its locks. Returns true for an immediate retry, and false
+/// Handles a command that could not get its locks or its values. Returns true for an immediate retry, and false
 /// if the client must wait.
 #[cold]
 fn may_retry(cx: &mut Context<'_>, retry: Retry, retries: &mut u32) -> bool {
@@ -211,7 +211,14 @@ fn may_retry(cx: &mut Context<'_>, retry: Retry, retries: &mut u32) -> bool {
     cx.worker.needs_barrier = false;
     *retries += 1;
 
-    let (refusal, need) = retry.into_parts();
+    let (refusal, need) = match retry.into_cause() {
+        Cause::Admission(refusal, need) => (refusal, need),
+        Cause::Disk(stubs) => {
+            // The batch begins the fetch, because it knows the later commands.
+            cx.worker.lacked = stubs;
+            return false;
+        }
+    };
     match refusal {
         Refusal::Wait(obstacle) => admit::wait(cx, need, obstacle),
         // Exclusive commands keep coming between.
@@ -242,7 +249,7 @@ fn stop(
 ) -> Result<Step, Retry> {
     // A command that stops for another reason needs no memory now. An eviction may wait for keys or compression.
     let awaits_memory = match reason {
-        Stop::Wait(reason) => [&wait::MEMORY, &wait::COMPRESSION].contains(&reason),
+        Stop::Wait(reason) => [&wait::MEMORY, &wait::COMPRESSION, &wait::SPILL].contains(&reason),
         Stop::Queue | Stop::Retry(_) => true,
         Stop::Refuse(_) | Stop::Behind(_) | Stop::Close => false,
     };
@@ -379,6 +386,8 @@ fn run_data<'a>(
         admit::command(cx, Scope::of(keys, writes))?
     };
 
+    let is_hot = fetch::may_wait(cx) && fetch::before_command(cx, &locked, row, args, keys)?;
+
     let mut execution = Execution::begin(cx, locked, true);
     let mut long_since_ns = None;
     if detach::is_long(cx, &execution.locked, row, args, keys) {
@@ -395,7 +404,7 @@ fn run_data<'a>(
         detach::check_turn(cx, row.spec.flags, keys, false)?;
     }
 
-    let call = Call { row, args, keys, may_block: !cx.worker.is_replaying() };
+    let call = Call { row, args, keys, may_block: !cx.worker.is_replaying(), is_hot };
     let block = run_for_client(cx, &mut execution.locked, call);
     if let Some(since_ns) = long_since_ns {
         cx.session.was_overestimated = engine.host.ticks_ns() < since_ns + detach::QUICK_NS;

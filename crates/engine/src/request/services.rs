@@ -223,9 +223,9 @@ fn evict_for_build(engine: &'static Engine, worker: &mut Worker) {
 
     let has_failed = match make_room_between_commands(engine, worker, 0) {
         Ok(Room::Enough | Room::Evicting) => false,
-        Ok(Room::Suspended | Room::Full) => true,
+        Ok(Room::Suspended | Room::Full(_)) => true,
         // Keys are in use or about to shrink, so it is unknown whether there will be room.
-        Err(_) | Ok(Room::Compressing) => had_failed,
+        Err(_) | Ok(Room::Awaited(_)) => had_failed,
     };
     // A thread without news must not overwrite what another has found meanwhile.
     if has_failed != had_failed {

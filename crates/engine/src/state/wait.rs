@@ -24,6 +24,10 @@ pub const SHUTDOWN: Reason = reason("shutdown", Broadcast, After(1000));
 pub const ROLE_CHANGE: Reason = reason("role-change", Broadcast, After(10));
 /// Memory is full, and compression is expected to free some. Each attempt compresses a few more keys.
 pub const COMPRESSION: Reason = reason("compression", Broadcast, After(2));
+/// Memory is full, and the values that will make room wait for the disk.
+pub const SPILL: Reason = reason("spill", Timer, After(1));
+/// The command's cold values are being read.
+pub const DISK: Reason = reason("disk", Waker, Never);
 /// A key or a slot of the command is on its way to another server.
 pub const MIGRATION: Reason = reason("migration", Broadcast, After(100));
 /// The command would move keys or a slot, while a query of the whole cluster has frozen such moves.

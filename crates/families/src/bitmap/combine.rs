@@ -42,7 +42,7 @@ const SYNTAX: &str = "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destke
 
 const fn combination(name: &'static str) -> CommandSpec {
     const KEYS: &[KeySpec] = &[
-        KeySpec::one(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
+        KeySpec::one(2, KeyFlags::REPLACES),
         KeySpec::range(3, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
     ];
     CommandSpec::new(name, -4, GROWS, Group::Bitmap, bitop).keys(KEYS).extent(Extent::Whole)

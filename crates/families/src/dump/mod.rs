@@ -39,7 +39,7 @@ pub const BAD_FOOTER: ReplyError =
 pub const BAD_VALUE: ReplyError = ReplyError::fixed("ERR Bad data format");
 
 const RESTORES: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::LOADS_VALUE);
-const TARGET: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));
+const TARGET: KeySpec = KeySpec::one(1, KeyFlags::REPLACES);
 const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*M) to reconstruct \
      the serialized value, where N is the number of objects composing the value and M their average \
      size; O(N*M*log(N)) for sorted sets.";
@@ -91,7 +91,7 @@ pub fn value_ref<'a>(stored: &Stored<'a>, buffer: &'a mut TextBuffer) -> ValueRe
             ValueRef::Hash(stored.readable(buffer).hash().expect("it is no string"))
         }
         Stored::Inline(Kind::Int, bytes) => ValueRef::Int(integer(bytes)),
-        Stored::Inline(_, bytes) => {
+        Stored::Inline(..) => {
             if let Some(hash) = stored.hash() {
                 ValueRef::Hash(hash)
             } else if let Some(list) = stored.list() {
@@ -99,7 +99,7 @@ pub fn value_ref<'a>(stored: &Stored<'a>, buffer: &'a mut TextBuffer) -> ValueRe
             } else if let Some(set) = stored.set() {
                 ValueRef::Set(set)
             } else {
-                stored.zset().map_or(ValueRef::Text(bytes), ValueRef::Zset)
+                ValueRef::Zset(stored.zset().expect("an inline value has one of these types"))
             }
         }
     }
@@ -136,7 +136,7 @@ pub fn payload_capacity(stored: &Stored<'_>) -> usize {
         Stored::Object(value) => value.original_bytes(),
         // The string is decompressed first.
         Stored::Compressed(value) => 2 * value.length(),
-        Stored::Inline(..) => 0,
+        Stored::Inline(_, bytes) => bytes.len(),
     };
     size + size / 8
 }

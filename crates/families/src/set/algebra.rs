@@ -46,7 +46,7 @@ const COUNTS: Flags = Flags::READONLY.union(Flags::MOVABLEKEYS);
 const STORES: Flags = Flags::WRITE.union(Flags::DENYOOM);
 /// Key specs of the STORE commands: the destination, then the sources.
 const STORE_KEYS: &[KeySpec] =
-    &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)), KeySpec::range(2, -1, 1, READS)];
+    &[KeySpec::one(1, KeyFlags::REPLACES), KeySpec::range(2, -1, 1, READS)];
 const READ_KEYS: &[KeySpec] = &[KeySpec::range(1, -1, 1, READS)];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 

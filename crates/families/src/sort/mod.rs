@@ -59,10 +59,8 @@ const fn behind(word: &'static str, flags: KeyFlags) -> KeySpec {
 }
 
 /// The key spec for STORE. The last occurrence wins, so the search starts at the end, as in Redis.
-const STORE: KeySpec = KeySpec {
-    begin: Begin::Keyword("STORE", -2),
-    ..behind("", KeyFlags::OW.union(KeyFlags::UPDATE))
-};
+const STORE: KeySpec =
+    KeySpec { begin: Begin::Keyword("STORE", -2), ..behind("", KeyFlags::REPLACES) };
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
@@ -220,7 +218,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     match query.target {
         Some(target) => store(ctx, &query, elements, &chosen, target),
         // The row of SORT says that it writes, but this call does not.
-        None => Ok(token::stoppable(|| answer(ctx, &query, &elements, &chosen))?),
+        None => token::stoppable(|| answer(ctx, &query, &elements, &chosen))?,
     }
 }
 
@@ -257,7 +255,7 @@ fn sort_elements(
             for element in elements.iter() {
                 token::check()?;
                 text.clear();
-                let found = by.append(&mut ctx.data, element, &mut text);
+                let found = by.append(&mut ctx.data, element, &mut text)?;
                 let weight = if found { weight(&text) } else { Some(0.0) };
                 weights.push(weight.ok_or(BAD_WEIGHT)?);
             }
@@ -304,7 +302,7 @@ fn load(ctx: &mut Ctx<'_>, key: Key<'_>, query: &mut Query<'_>) -> Result<(Eleme
     Ok((elements, false))
 }
 
-fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u32]) {
+fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u32]) -> Result {
     ctx.reply.array(chosen.len() * query.gets.len().max(1));
     let mut value = Vec::new();
     for &at in chosen {
@@ -314,16 +312,17 @@ fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u
         }
         for get in &query.gets {
             if ctx.reply.is_full() {
-                return;
+                return Ok(());
             }
             value.clear();
-            if get.append(&mut ctx.data, element, &mut value) {
+            if get.append(&mut ctx.data, element, &mut value)? {
                 ctx.reply.bulk(&value);
             } else {
                 ctx.reply.null();
             }
         }
     }
+    Ok(())
 }
 
 /// Stores the result at `target` and replies with its length. Missing values become empty strings.
@@ -346,7 +345,7 @@ fn store(
         for get in &query.gets {
             token::check()?;
             value.clear();
-            get.append(&mut ctx.data, element, &mut value);
+            get.append(&mut ctx.data, element, &mut value)?;
             list.push_back(page, &value);
         }
     }

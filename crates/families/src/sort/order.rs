@@ -121,12 +121,12 @@ impl Texts {
     /// Looks up the sort key of each element.
     pub(super) fn load(
         elements: &Elements,
-        mut append: impl FnMut(&[u8], &mut Vec<u8>) -> bool,
-    ) -> Result<Self, Stop> {
+        mut append: impl FnMut(&[u8], &mut Vec<u8>) -> ochre_command::Result<bool>,
+    ) -> ochre_command::Result<Self> {
         let mut all = Self::default();
         for element in elements.iter() {
             token::check()?;
-            let found = append(element, &mut all.texts.bytes);
+            let found = append(element, &mut all.texts.bytes)?;
             all.texts.ends.push(all.texts.bytes.len());
             all.found.push(found);
         }

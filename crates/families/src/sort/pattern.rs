@@ -11,6 +11,7 @@
 //! of the key. A key that is absent or of another type gives nothing. Source: documentation of
 //! SORT.
 
+use ochre_command::Result;
 use ochre_command::{Data, Key};
 use ochre_keyspace::db::TextBuffer;
 
@@ -48,26 +49,41 @@ impl<'a> Pattern<'a> {
     }
 
     /// Appends the pattern's value for an element. Returns whether it exists.
-    pub(super) fn append(&self, data: &mut Data<'_>, element: &[u8], out: &mut Vec<u8>) -> bool {
+    pub(super) fn append(
+        &self,
+        data: &mut Data<'_>,
+        element: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<bool> {
         let (before, behind, field) = match *self {
             Self::Element => {
                 out.extend_from_slice(element);
-                return true;
+                return Ok(true);
             }
-            Self::Nothing => return false,
+            Self::Nothing => return Ok(false),
             Self::Key { before, behind, field } => (before, behind, field),
         };
         let name = [before, element, behind].concat();
         let key = Key::new(&name);
-        let Some(field) = field else {
-            let Ok(Some(text)) = data.text(key) else { return false };
-            out.extend_from_slice(text.bytes(&mut TextBuffer::default()));
-            return true;
-        };
-        let now = data.env.expiry_now.as_millis().max(0) as u64;
-        let hash = data.stored(key).and_then(|stored| crate::hash::hash_view(stored).ok());
-        let Some(value) = hash.and_then(|hash| hash.value(field, now)) else { return false };
-        out.extend_from_slice(value.bytes(&mut TextBuffer::default()));
-        true
+        data.with_value(key, |data| append_value(data, key, field, out))
     }
+}
+
+/// Appends the string at `key`, or a field of the hash there. Returns whether it exists.
+fn append_value(
+    data: &mut Data<'_>,
+    key: Key<'_>,
+    field: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> bool {
+    let Some(field) = field else {
+        let Ok(Some(text)) = data.text(key) else { return false };
+        out.extend_from_slice(text.bytes(&mut TextBuffer::default()));
+        return true;
+    };
+    let now = data.env.expiry_now.as_millis().max(0) as u64;
+    let hash = data.stored(key).and_then(|stored| crate::hash::hash_view(stored).ok());
+    let Some(value) = hash.and_then(|hash| hash.value(field, now)) else { return false };
+    out.extend_from_slice(value.bytes(&mut TextBuffer::default()));
+    true
 }

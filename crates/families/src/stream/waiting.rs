@@ -5,6 +5,7 @@
 //! predicts whether the command would reply, with entries or with an error for a deleted group.
 
 use ochre_command::{Data, Key};
+use ochre_types::value::Type;
 
 use super::read::Request;
 use super::{id, peek};
@@ -30,6 +31,11 @@ pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
     let is_group = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"XREADGROUP"));
     let Ok(request) = Request::parse(args, is_group) else { return false };
     let now_ms = data.env.now.unix_ms.as_millis();
+    // No door is open for this key, so a value of another type may be cold.
+    if data.find(key).is_some_and(|found| data.type_at(key, found) != Type::Stream) {
+        return request.group.is_some();
+    }
+
     let stream = peek(data, key);
     let Some((group, _)) = request.group else {
         let Ok(Some(stream)) = stream else { return false };
@@ -37,7 +43,7 @@ pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
         let Ok(after) = id(first_id, 0) else { return false };
         return stream.last().is_some_and(|last| last.id > after);
     };
-    // A deleted key or a wrong type also ends the wait, with an error.
+    // A deleted key, like a wrong type, ends the wait, with an error.
     let Ok(Some(stream)) = stream else { return true };
     let Some(group) = stream.group(group) else { return true };
     let due = request.claim_ms.is_some_and(|ms| group.has_due(now_ms - ms));

@@ -16,7 +16,7 @@ use super::set::store;
 use super::write;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
-const UPDATES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
+const UPDATES: KeyFlags = KeyFlags::REPLACES;
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
@@ -42,7 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key value [key value ...]",
         ),
     CommandSpec::new("msetnx", -3, WRITE, Group::String, msetnx)
-        .keys(&[KeySpec::range(1, -1, 2, KeyFlags::OW.union(KeyFlags::INSERT))])
+        .keys(&[KeySpec::range(1, -1, 2, KeyFlags::CREATES)])
         .extent(Extent::Arguments)
         .copies(Copies::OnceButValue)
         .docs(

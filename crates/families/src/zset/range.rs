@@ -95,7 +95,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         zrangestore,
     )
     .keys(&[
-        KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
+        KeySpec::one(1, KeyFlags::REPLACES),
         KeySpec::one(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
     ])
     .estimate(count_stored)

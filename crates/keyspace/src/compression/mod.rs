@@ -222,6 +222,7 @@ impl Pinned {
 
     /// The value of a copy of an inline entry of that moment.
     pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
+        assert!(!matches!(entry.kind, Kind::Cold | Kind::Object), "the copy has no value");
         if entry.kind != Kind::Compressed {
             return Stored::Inline(entry.kind, entry.value);
         }

@@ -127,7 +127,7 @@ impl Bench {
             }
 
             let mut buffer = TextBuffer::default();
-            let hash = db.stored(&entry).readable(&mut buffer).hash().expect("the key is a hash");
+            let hash = db.hot(&entry).readable(&mut buffer).hash().expect("the key is a hash");
             let fields =
                 hash.iter(0).map(|it| (it.name.to_vec(), (it.value.to_vec(), it.expire_at_ms)));
             Some(Content::Hash(fields.collect()))

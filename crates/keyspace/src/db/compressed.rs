@@ -115,7 +115,7 @@ impl<'a> Stored<'a> {
 impl Db {
     /// An entry's value, if it is a hash or a string of a length that is compressed.
     pub(crate) fn subject<'a>(&'a self, entry: &Entry<'a>) -> Option<Subject<'a>> {
-        let (kind, text) = match self.stored(entry) {
+        let (kind, text) = match self.stored(entry).ok()? {
             Stored::Compressed(value) => {
                 return Some(Subject::Whole(Kind::inside(value), Text::Compressed(value)));
             }
@@ -155,7 +155,7 @@ impl Db {
     /// The heat that the next value of the key at `slot` inherits.
     pub fn heat_before_write(&self, slot: EntryRef) -> Heat {
         match self.stored(&self.entry(slot)) {
-            Stored::Compressed(value) => value.heat(),
+            Ok(Stored::Compressed(value)) => value.heat(),
             _ => Heat::default(),
         }
     }
@@ -213,7 +213,7 @@ impl Db {
     #[inline(never)]
     pub fn decompress(&mut self, key: Key<'_>, slot: EntryRef) {
         let entry = self.entry(slot);
-        if let Stored::Compressed(value) = self.stored(&entry) {
+        if let Ok(Stored::Compressed(value)) = self.stored(&entry) {
             let value = from_inline(Kind::inside(value), value.to_vec());
             self.put(key, Some(slot), NewValue::Whole(value), entry.expiry, entry.access);
         } else if let Some(table) = self.table_mut(slot) {

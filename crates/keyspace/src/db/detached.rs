@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ochre_base::clock::UnixTime;
+use ochre_cold::{Hold, Stub};
 use ochre_types::compression::Dictionary;
 use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
@@ -19,6 +20,8 @@ pub enum Detached {
     Inline(Kind, Vec<u8>),
     /// A compressed string or small hash, with its dictionary.
     Compressed(Arc<Dictionary>, Vec<u8>),
+    /// The stub of a cold value. It may only return to the same key, whose hash its record has.
+    Cold(Hold),
     /// A large value, stored outside its entry.
     Object(Value),
     /// A large value that a snapshot is still capturing in parts.
@@ -81,7 +84,7 @@ impl Db {
     /// A copy of the value at `slot`: for COPY. O(value).
     pub fn copy(&self, slot: EntryRef) -> Detached {
         let entry = self.entry(slot);
-        match self.stored(&entry) {
+        match self.hot(&entry) {
             Stored::Object(value) => Detached::Object(value.duplicate()),
             _ => self.copy_inline(&entry),
         }
@@ -93,6 +96,7 @@ impl Db {
             Kind::Compressed => {
                 Detached::Compressed(Arc::clone(self.dictionaries.view(&bytes).dictionary), bytes)
             }
+            Kind::Cold => Detached::Cold(self.hold(Stub::from_bytes(&bytes))),
             kind => Detached::Inline(kind, bytes),
         }
     }

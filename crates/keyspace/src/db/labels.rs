@@ -63,7 +63,7 @@ impl Db {
     /// A key's value, if it is of a module type. The key may have expired.
     pub fn module_value(&self, key: Key<'_>) -> Option<&dyn ModuleValue> {
         match self.stored(&self.entry(self.find(key)?)) {
-            Stored::Object(Value::Module(value)) => Some(&**value),
+            Ok(Stored::Object(Value::Module(value))) => Some(&**value),
             _ => None,
         }
     }

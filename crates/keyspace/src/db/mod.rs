@@ -14,7 +14,9 @@
 //! agrees with its segment's deadline count.
 
 mod blessed;
+mod cold;
 mod compressed;
+mod counts;
 mod defrag;
 mod detached;
 mod due;
@@ -30,15 +32,17 @@ use ochre_base::clock::UnixTime;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_base::token::{self, Stop};
+use ochre_cold::Stub;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::compression::{Compressed, Dictionaries};
 use ochre_types::pool::Pool;
 use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
-use ochre_types::value::Value;
+use ochre_types::value::{Type, Value};
+use smallvec::SmallVec;
 
 use crate::compression::warm::WarmKeys;
 use crate::entry::{
-    Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access, set_blessed, set_kind,
+    Entry, Kind, Parts, int_bytes, replace_value, set_access, set_blessed, set_kind,
 };
 use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
@@ -134,6 +138,7 @@ pub struct Db {
     blessed: blessed::Counts,
     pub(crate) dictionaries: Dictionaries,
     pub(crate) warm: WarmKeys,
+    stubs: cold::Stubs,
     /// The value of the snapshot bit in entries that the last snapshot has copied, or that were
     /// created after it began.
     mark: bool,
@@ -157,6 +162,7 @@ impl Default for Db {
             blessed: blessed::Counts::default(),
             dictionaries: Dictionaries::default(),
             warm: WarmKeys::default(),
+            stubs: cold::Stubs::default(),
             mark: false,
             walk: None,
             opens: None,
@@ -220,36 +226,47 @@ impl Db {
         self.arena.bytes(Ref::from_raw(value))
     }
 
-    /// The value of one of this database's entries.
-    #[inline]
-    pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
-        if entry.kind == Kind::Object {
-            let object = self.objects.get(entry.object());
-            if let Some(value) = object {
-                return Stored::Object(value);
-            }
+    /// The value of one of this database's entries, or its stub if it is cold.
+    #[inline(always)]
+    pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Result<Stored<'a>, Stub> {
+        match entry.kind {
+            Kind::Object => Ok(Stored::Object(
+                self.objects.get(entry.object()).expect("an entry's object lives"),
+            )),
+            Kind::Compressed => Ok(Stored::Compressed(self.dictionaries.view(entry.value))),
+            Kind::Cold => Err(Stub::from_bytes(entry.value)),
+            Kind::Bytes
+            | Kind::RawBytes
+            | Kind::Int
+            | Kind::List
+            | Kind::Ints
+            | Kind::Hash(_)
+            | Kind::HashEx(_)
+            | Kind::Set(_)
+            | Kind::Zset(_) => Ok(Stored::Inline(entry.kind, entry.value)),
         }
-        if entry.kind == Kind::Compressed {
-            return Stored::Compressed(self.dictionaries.view(entry.value));
-        }
-        Stored::Inline(entry.kind, entry.value)
     }
 
-    /// An entry's value as a string; `None` when it is of another type.
+    /// The value of an entry that a handler uses.
+    ///
+    /// # Panics
+    /// If it is cold. Then the command's row wrongly says that it does not read the key (I42).
+    #[inline(always)]
+    pub fn hot<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
+        self.stored(entry).unwrap_or_else(|_| panic!("a handler has met a cold value"))
+    }
+
+    /// The type of an entry's value, which may be cold.
+    pub fn type_of(&self, entry: &Entry<'_>) -> Type {
+        self.stored(entry).map_or_else(|stub| Kind::of_stub(stub).plain_type(), Stored::type_of)
+    }
+
+    /// Like [`Db::hot`], as a string; `None` when it is of another type.
     #[inline]
     pub fn text<'a>(&'a self, entry: &Entry<'a>) -> Option<Text<'a>> {
         match entry.kind {
             Kind::Bytes | Kind::RawBytes => Some(Text::Bytes(entry.value)),
-            Kind::Int => Some(Text::Int(int_value(entry.value))),
-            Kind::Compressed => {
-                let value = self.dictionaries.view(entry.value);
-                (Kind::inside(value) == Kind::Bytes).then_some(Text::Compressed(value))
-            }
-            Kind::Object => match self.stored(entry) {
-                Stored::Object(Value::Str(blob)) => Some(Text::Blob(blob)),
-                _ => None,
-            },
-            _ => None,
+            _ => self.hot(entry).text(),
         }
     }
 
@@ -295,6 +312,11 @@ impl Db {
                 self.dictionaries.hold(&dictionary);
                 return self.put_compressed(key, slot, &stored, expiry, access);
             }
+            NewValue::Detached(Detached::Cold(hold)) => {
+                let value = &self.stubs.admit(&hold);
+                let parts = Parts { kind: Kind::Cold, access, key: key.name, expiry, value, mark };
+                return self.write(slot, parts, key.hash);
+            }
             NewValue::Detached(Detached::Open(value, ticket)) => {
                 note_fields(&mut self.field_expiries, key.name, &value);
                 let object = self.objects.add(value);
@@ -328,7 +350,6 @@ impl Db {
         expiry: Option<UnixTime>,
         access: u32,
     ) -> Option<Value> {
-        self.dictionaries.add(value);
         let kind = Kind::Compressed;
         let mark = self.mark;
         self.write(slot, Parts { kind, access, key: key.name, expiry, value, mark }, key.hash)
@@ -379,6 +400,7 @@ impl Db {
     /// the new entry names the same object.
     #[inline]
     fn write(&mut self, slot: Option<EntryRef>, parts: Parts<'_>, hash: u64) -> Option<Value> {
+        counts::enter(&mut self.dictionaries, &mut self.stubs, parts.kind, parts.value);
         let size = parts.size();
         let Some(slot) = slot else {
             let block = self.arena.alloc(size);
@@ -401,9 +423,7 @@ impl Db {
         let had_expiry = old.expiry.is_some();
         let is_blessed = old.is_blessed();
         let old_object = (old.kind == Kind::Object).then(|| old.object());
-        if old.kind == Kind::Compressed {
-            self.dictionaries.remove(old.value);
-        }
+        counts::leave(&mut self.dictionaries, &mut self.stubs, old.kind, old.value);
 
         match (had_expiry, parts.expiry) {
             (false, Some(at)) => self.table.add_deadline(slot, deadline(at)),
@@ -459,9 +479,6 @@ impl Db {
         let (key, value) = copy.split_at(entry.key.len());
         let mut parts = Parts { kind, access, key, expiry, value, mark: self.mark };
         change(&mut parts);
-        if kind == Kind::Compressed {
-            self.dictionaries.add(value);
-        }
 
         // The hash is unused when the slot is known.
         let old = self.write(Some(slot), parts, 0);
@@ -470,6 +487,16 @@ impl Db {
         if copy.len() <= 2 * INLINE_STRING_MAX {
             self.scratch = copy;
         }
+    }
+
+    /// Gives the key at `slot` the same value in another form, and frees its large value.
+    fn replace(&mut self, slot: EntryRef, kind: Kind, value: &[u8]) {
+        let entry = self.entry(slot);
+        // The key is copied, because `write` may free its block.
+        let key = SmallVec::<u8, 128>::from(entry.key);
+        let Entry { access, expiry, .. } = entry;
+        let parts = Parts { kind, access, key: &key, expiry, value, mark: self.mark };
+        self.write(Some(slot), parts, slot.hash());
     }
 
     /// The access clock of the key at `slot`, without looking at the rest of its entry.
@@ -496,7 +523,7 @@ impl Db {
         set_access(self.arena.bytes_mut(block), access);
     }
 
-    /// Edits the value at `slot` in its general form. It must be neither a string nor compressed whole. Deletes the
+    /// Edits the value at `slot` in its general form. It must be neither a string, nor cold, nor compressed whole. Deletes the
     /// key if the collection becomes empty, and reports that in the second result.
     pub fn edit<R>(&mut self, slot: EntryRef, change: impl FnOnce(&mut Value) -> R) -> (R, Edited) {
         self.capture(slot);
@@ -623,9 +650,7 @@ impl Db {
         if let Some(index) = object {
             self.labels.remove(entry.key, self.objects.get(index));
         }
-        if entry.kind == Kind::Compressed {
-            self.dictionaries.remove(entry.value);
-        }
+        counts::leave(&mut self.dictionaries, &mut self.stubs, entry.kind, entry.value);
         self.field_expiries.forget(entry.key);
         if entry.is_blessed() {
             self.blessed.remove(expires);

@@ -56,7 +56,7 @@ impl Db {
         lines: &mut Lines,
     ) -> bool {
         let Some(slot) = self.find(key) else { return false };
-        let Stored::Object(value) = self.stored(&self.entry(slot)) else { return false };
+        let Ok(Stored::Object(value)) = self.stored(&self.entry(slot)) else { return false };
         value.note(element, stage, lines);
         true
     }

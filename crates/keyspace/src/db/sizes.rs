@@ -25,7 +25,9 @@ impl Db {
         const ELEMENT_BYTES: usize = 64;
 
         match self.stored(entry) {
-            Stored::Object(Value::List(list)) if list.len() > LONG => list.len() * ELEMENT_BYTES,
+            Ok(Stored::Object(Value::List(list))) if list.len() > LONG => {
+                list.len() * ELEMENT_BYTES
+            }
             _ => self.entry_bytes(entry),
         }
     }
@@ -33,8 +35,8 @@ impl Db {
     /// Memory used by an entry, including its value and its table slot.
     pub fn entry_bytes(&self, entry: &Entry<'_>) -> usize {
         let value = match self.stored(entry) {
-            Stored::Object(value) => size_of::<Value>() + value.heap_bytes(),
-            Stored::Inline(..) | Stored::Compressed(_) => 0,
+            Ok(Stored::Object(value)) => size_of::<Value>() + value.heap_bytes(),
+            Ok(Stored::Inline(..) | Stored::Compressed(_)) | Err(_) => 0,
         };
         Arena::usable(entry.bytes.len()) + value + 8
     }

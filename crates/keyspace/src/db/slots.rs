@@ -37,7 +37,7 @@ impl Db {
 
     /// Makes active expiry visit a hash of a running import again in a second.
     pub fn postpone_hash(&mut self, name: &[u8], now: UnixTime) {
-        let value = self.find(Key::new(name)).map(|slot| self.stored(&self.entry(slot)));
+        let value = self.find(Key::new(name)).and_then(|slot| self.stored(&self.entry(slot)).ok());
         let is_set = value.and_then(Stored::set).is_some();
         self.field_expiries.note(name, super::deadline(now + 1000), is_set);
     }

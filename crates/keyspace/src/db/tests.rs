@@ -189,7 +189,7 @@ fn a_medium_collection_stays_in_its_entry_until_it_is_edited() {
     assert_eq!(db.objects.end(), 0);
     db.edit(db.find(key).unwrap(), |_| ());
     assert_eq!(db.objects.end(), 1);
-    assert!(db.stored(&db.entry(db.find(key).unwrap())).set().unwrap().contains(&[b'm'; 1000]));
+    assert!(db.hot(&db.entry(db.find(key).unwrap())).set().unwrap().contains(&[b'm'; 1000]));
 }
 
 /// A small hash keeps reporting "hashtable" when its bytes move.
@@ -199,7 +199,7 @@ fn a_small_value_keeps_its_encoding() {
     let limits = Limits::default();
     let encoding = |db: &Db, name: &[u8]| {
         let slot = db.find(Key::new(name)).unwrap();
-        db.stored(&db.entry(slot)).hash().unwrap().encoding()
+        db.hot(&db.entry(slot)).hash().unwrap().encoding()
     };
     let mut hash = Hash::new();
     hash.set(&limits, b"long", &[b'v'; 100], 0);
@@ -279,7 +279,7 @@ fn the_count_of_hashes_with_field_ttls_agrees_with_a_walk() {
         let name = [rng.below(20) as u8];
         let key = Key::new(&name);
         let slot = db.find(key);
-        let is_hash = slot.is_some_and(|slot| db.stored(&db.entry(slot)).hash().is_some());
+        let is_hash = slot.is_some_and(|slot| db.hot(&db.entry(slot)).hash().is_some());
         match (rng.below(8), slot) {
             (0, Some(slot)) => drop(db.remove(slot)),
             (1, Some(slot)) => db.set_expiry(slot, Some(UnixTime::from_millis(9000))),
@@ -306,7 +306,7 @@ fn the_count_of_hashes_with_field_ttls_agrees_with_a_walk() {
                 db.put(key, slot, NewValue::Whole(Value::Hash(hash)), None, 0);
             }
         }
-        let hashes = db.table().iter().filter_map(|value| db.stored(&db.entry_of(value)).hash());
+        let hashes = db.table().iter().filter_map(|value| db.hot(&db.entry_of(value)).hash());
         let volatile = hashes.filter(|hash| hash.expiring() > 0).count();
         assert_eq!(db.hashes_with_field_expiry(), volatile);
     }

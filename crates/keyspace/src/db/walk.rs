@@ -21,25 +21,23 @@ const WALK_PAGES: usize = 64;
 const WALK_OBJECTS: usize = 8;
 
 /// Filters a page down to the inline entries that the snapshot still needs, and marks them as
-/// copied. Collects entries of large values in `objects`; returns false if not all of them fit.
-fn mark_page(page: &mut Page<'_>, mark: bool, objects: &mut Vec<Ref>) -> bool {
-    let mut is_all = true;
+/// copied. Collects the stubs and the entries of large values in `others`; returns false if not all of those fit.
+fn mark_page(page: &mut Page<'_>, mark: bool, others: &mut Vec<Ref>) -> bool {
+    let mut objects = 0;
     for number in page.live.iter() {
         let entry = &mut page.bytes[number * page.step..];
+        let kind = Entry::kind_of(entry);
         if mark_of(entry) == mark {
             page.live.remove(number);
-        } else if Entry::kind_of(entry) != Kind::Object {
-            set_mark(entry, mark);
-        } else {
+        } else if matches!(kind, Kind::Object | Kind::Cold) {
             page.live.remove(number);
-            if objects.len() < WALK_OBJECTS {
-                objects.push(page.block(number));
-            } else {
-                is_all = false;
-            }
+            objects += usize::from(kind == Kind::Object);
+            others.extend((objects <= WALK_OBJECTS).then(|| page.block(number)));
+        } else {
+            set_mark(entry, mark);
         }
     }
-    is_all
+    objects <= WALK_OBJECTS
 }
 
 impl Db {
@@ -101,7 +99,11 @@ impl Db {
                 let ticket = Ticket::new(&walk.shared, walk.db, &entry, head);
                 self.opens.get_or_insert_default().insert(object, ticket);
             } else {
-                walk.shared.capture.take(walk.db, &entry, self.stored(&entry), by);
+                let capture = &walk.shared.capture;
+                match self.stored(&entry) {
+                    Ok(stored) => capture.take(walk.db, &entry, stored, by),
+                    Err(stub) => capture.take_cold(walk.db, &entry, self.hold_captured(stub), by),
+                }
             }
         }
         // An aborted snapshot marks its entries too: the next cut needs all marks to agree.
@@ -113,7 +115,7 @@ impl Db {
     pub fn walk(&mut self) -> Option<Stretch> {
         let walk = self.walk.as_mut()?;
         let mut bytes = 0;
-        let mut objects = Vec::new();
+        let mut others = Vec::new();
 
         for _ in 0..WALK_PAGES {
             let Some((mut page, next)) = self.arena.page(walk.next) else {
@@ -122,7 +124,7 @@ impl Db {
             };
 
             bytes += page.bytes.len();
-            let is_all = mark_page(&mut page, self.mark, &mut objects);
+            let is_all = mark_page(&mut page, self.mark, &mut others);
             if !page.live.is_empty() && walk.shared.capture.is_wanted() {
                 walk.shared.capture.take_page(walk.db, &page);
             }
@@ -131,14 +133,14 @@ impl Db {
             if is_all {
                 walk.next = next;
             }
-            if bytes >= WALK_BYTES || !objects.is_empty() {
+            if bytes >= WALK_BYTES || !others.is_empty() {
                 break;
             }
         }
 
         let next = self.arena.stretch(walk.next, WALK_BYTES);
-        for object in objects {
-            self.capture_block(object, By::Walk);
+        for block in others {
+            self.capture_block(block, By::Walk);
         }
         Some(next)
     }

@@ -11,7 +11,7 @@
 //!   unchanged entries; compaction is suspended, so uncaptured entries do not move;
 //! - a flushed database is kept as an orphan until it has been scanned.
 //!
-//! A small value is captured by copying its bytes. A collection larger than a page is only *opened*
+//! A small value is captured by copying its bytes, and a cold one by holding its record. A collection larger than a page is only *opened*
 //! ([`ochre_types::capture`]) in O(1), and the snapshot thread captures it in parts. The collection
 //! itself preserves elements that change ahead of the scan. The `open` module tracks open keys
 //! through deletes, renames and flushes.
@@ -39,6 +39,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ochre_base::clock::Ticks;
 use ochre_base::memory::Working;
+use ochre_cold::Hold;
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::Part;
 use ochre_types::value::Value;
@@ -64,6 +65,9 @@ pub trait Capture: Send + Sync {
     /// Copies a small entry, or a string or sketch of any size, into the snapshot. `db` is its
     /// database when the snapshot began. Runs under the shard lock, so it may take only leaf locks.
     fn take(&self, db: DbIndex, entry: &Entry<'_>, stored: Stored<'_>, by: By);
+
+    /// Like [`Capture::take`], for a cold value. The snapshot thread reads it later.
+    fn take_cold(&self, db: DbIndex, entry: &Entry<'_>, hold: Hold, by: By);
 
     /// Captures the `live` entries of an arena page. Locking is as for [`Capture::take`]. Snapshot
     /// thread only.

@@ -69,6 +69,10 @@ impl Capture for Taken {
         self.all.lock().unwrap().push(taken);
     }
 
+    fn take_cold(&self, _: DbIndex, _: &Entry<'_>, _: ochre_cold::Hold, _: By) {
+        unreachable!("these tests spill nothing");
+    }
+
     fn take_page(&self, db: DbIndex, page: &Page<'_>) {
         for number in page.live.iter() {
             let entry = Entry::parse(&page.bytes[number * page.step..]);
@@ -155,7 +159,7 @@ fn state(shards: &Shards) -> State {
             let mut cursor = 0;
             loop {
                 cursor = db.scan(cursor, |entry| {
-                    let stored = db.stored(&entry);
+                    let stored = db.hot(&entry);
                     let lines = match stored {
                         Stored::Compressed(_) => unreachable!("compression is off"),
                         Stored::Object(value) => in_parts(value),

@@ -86,7 +86,8 @@ impl Source {
             return None;
         }
 
-        let stored = db.stored(&entry);
+        // Only a string can be cold.
+        let stored = db.stored(&entry).ok()?;
         let expiry = entry.expiry;
         if wanted.is_json {
             return Some(Self {

@@ -73,11 +73,22 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
         return None;
     }
 
-    let limit = evidence.memory_limit();
+    // With a disk, memory is full by design. Only what cannot go there counts, and a tenth is kept for the rest.
+    let has_disk = report.number(Field::MAXDISK) > 0.0;
+    let (used, limit) = if has_disk {
+        let others =
+            report.number(Field::COLD_HOT_BYTES) + report.number(Field::MEM_NOT_COUNTED_FOR_EVICT);
+        (used - others, 0.9 * maxmemory)
+    } else {
+        (used, evidence.memory_limit())
+    };
     if limit > 0.0 && used >= 0.95 * limit {
         let detail =
             phrase!("{0} of {1} are in use, and no key is evicted.", size(used), size(limit));
         return Some(Advice::new(Action, phrase!("Memory is almost full"), detail, "keys".into()));
+    }
+    if has_disk {
+        return None;
     }
 
     // The slowest of the last three quarters of an hour, so that one import predicts nothing.

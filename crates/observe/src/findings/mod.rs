@@ -7,6 +7,7 @@
 mod clients;
 mod cluster;
 mod data;
+mod disk;
 mod group;
 mod load;
 mod memory;
@@ -107,6 +108,7 @@ const RULES: &[(&str, Rule)] = &[
     ("memory", memory::memory),
     ("no-maxmemory", memory::no_maxmemory),
     ("overhead", memory::overhead),
+    ("cold-file", disk::cold_file),
     ("fragmentation", memory::fragmentation),
     ("evictions", memory::evictions),
     ("latency", load::latency),

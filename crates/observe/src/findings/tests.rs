@@ -138,6 +138,19 @@ fn full_or_growing_memory_and_new_evictions_are_reported() {
 }
 
 #[test]
+fn with_maxdisk_only_what_cannot_spill_fills_the_memory_and_the_file_is_watched() {
+    let hot =
+        |bytes: i64| with_fields!(MAXMEMORY: 1 << 30, MAXDISK: 1_i64 << 34, COLD_HOT_BYTES: bytes);
+    assert_eq!([hot(1 << 28), hot(1 << 27)], ["", "Memory is almost full"]);
+
+    let live = |bytes: i64, policy: &str| with_fields!(COLD_LIVE_BYTES: bytes, COLD_LIVE_MAX: 100, MAXMEMORY_POLICY: policy);
+    assert_eq!(live(96, "noeviction"), "The file of maxdisk is almost full");
+    assert_eq!([live(94, "noeviction"), live(100, "allkeys-lru")], ["", ""]);
+    assert_eq!(with_fields!(COLD_STATUS: "failing"), "The file of maxdisk cannot be written");
+    assert_eq!(with_fields!(COLD_READ_ERRORS: 3), "3 reads of cold values have failed");
+}
+
+#[test]
 fn latency_spikes_cache_misses_and_uneven_loops_are_reported() {
     fn spike(it: &mut Sample, bucket: usize) {
         if (6000..6120).contains(&it.end_s) {

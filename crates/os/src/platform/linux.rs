@@ -2,6 +2,7 @@
 //!
 //! Sources: futex(2), proc(5), unix(7).
 
+use std::fs::File;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FallocateFlags, OFlags};
 use rustix::net::{Protocol, SendFlags, SocketFlags};
 use rustix::thread::{CpuSet, futex};
 use rustix::time::ClockId;
@@ -183,4 +185,23 @@ pub fn own_program() -> io::Result<PathBuf> {
 /// process exits with 0. Only the calling thread survives.
 pub fn daemonize() -> io::Result<()> {
     Ok(nix::unistd::daemon(true, false)?)
+}
+
+/// Gives a file its blocks up to `bytes`, so that no later write finds the file system full.
+pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes) {
+        Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(bytes),
+        result => Ok(result?),
+    }
+}
+
+/// Makes the reads and writes of a file bypass the page cache. They must then be aligned to 4 KB.
+pub fn bypass_cache(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fcntl_setfl(file, rustix::fs::fcntl_getfl(file)? | OFlags::DIRECT)?)
+}
+
+/// Whether a file's content is itself in memory: on tmpfs or ramfs.
+pub fn is_in_memory(file: &File) -> io::Result<bool> {
+    const MAGICS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+    Ok(MAGICS.contains(&(rustix::fs::fstatfs(file)?.f_type as u32)))
 }

@@ -7,12 +7,17 @@
 //! `Unsupported`. A simulation sees no figure of the real machine.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
+#[expect(unsafe_code, reason = "makes the system calls of asynchronous I/O")]
+mod aio;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod cgroup;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
 
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub use self::aio::{read_many, reads_in_batches};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use self::linux::*;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
@@ -53,6 +58,23 @@ mod tests {
 
     use super::*;
     use crate::time::monotonic;
+
+    #[test]
+    fn many_reads_each_get_their_bytes_or_their_error() {
+        let file = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
+        let expected = std::fs::read(std::env::current_exe().unwrap()).unwrap();
+        let offsets = (0..100).map(|n| if n == 70 { expected.len() - 1 } else { n * 7919 });
+        let mut buffers = [[0; 16]; 100];
+        let pairs = offsets.zip(&mut buffers).map(|(offset, it)| (offset as u64, &mut it[..]));
+        let mut reads = Vec::from_iter(pairs);
+
+        let results = read_many(&file, &mut reads);
+        assert_eq!(results.len(), 100);
+        for ((offset, buffer), result) in reads.iter().zip(results) {
+            let read = result.ok().map(|()| &**buffer);
+            assert_eq!(read, expected[*offset as usize..].get(..16));
+        }
+    }
 
     #[test]
     fn a_hang_up_shows_behind_unread_bytes() {

@@ -1,7 +1,9 @@
 //! The fallbacks for systems other than Linux. They suit development, and some are slower.
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -175,4 +177,29 @@ pub fn own_program() -> io::Result<PathBuf> {
 /// process exits with 0. Only the calling thread survives.
 pub fn daemonize() -> io::Result<()> {
     fork::daemon(true, false).map(drop)
+}
+
+/// Only sets the file's length, so a later write may find the file system full.
+pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    file.set_len(bytes)
+}
+
+/// Fails: all reads and writes use the page cache.
+pub fn bypass_cache(_file: &File) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
+/// No file system is known to be memory.
+pub fn is_in_memory(_file: &File) -> io::Result<bool> {
+    Ok(false)
+}
+
+/// [`read_many`] runs one read at a time.
+pub fn reads_in_batches() -> bool {
+    false
+}
+
+/// Fills each buffer from its offset in `file`.
+pub fn read_many(file: &File, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>> {
+    reads.iter_mut().map(|(offset, buffer)| file.read_exact_at(buffer, *offset)).collect()
 }

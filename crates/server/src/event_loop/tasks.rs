@@ -10,11 +10,13 @@ use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::cluster;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::eviction::{self, Room};
-use ochre_engine::maintenance::{compression, expiry, field_expiry, own_keys, recording};
+use ochre_engine::maintenance::{compression, expiry, field_expiry, own_keys, recording, spill};
 use ochre_engine::request::services;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::state::snapshots::Work;
+use ochre_engine::state::wait;
 use ochre_engine::worker::Worker;
+use ochre_keyspace::cold::Spiller;
 use ochre_keyspace::expire::LoopShare;
 
 use super::schedule::Every::{Second, Tick, TickOrWake};
@@ -26,7 +28,7 @@ use crate::link::relay;
 use crate::persist::aof::recovery_files;
 use crate::persist::save;
 use crate::process::huge_pages::HugePages;
-use crate::process::{container, usage};
+use crate::process::{container, log, usage};
 
 /// Tasks that are due together run in this order. [`super::schedule`] explains the columns.
 #[rustfmt::skip]
@@ -53,6 +55,9 @@ pub(super) const TASKS: &[Task] = &[
     task("drop-foreign-keys", Keys(drop_foreign_keys),              Tick,       FirstLoop, may_drop_foreign_keys),
     task("expire-own-keys",   Keys(expire_own_keys),                Tick,       AllLoops,  may_expire_own_keys),
     task("evict",             Keys(evict),                          Tick,       AllLoops,  is_loaded),
+    task("evict-unreadable",  Keys(evict_unreadable),               Tick,       FirstLoop, has_disk),
+    task("watch-disk",        Server(watch_disk),                   Tick,       FirstLoop, has_disk),
+    task("count-hot-values",  Server(count_hot_values),             Second,     FirstLoop, has_disk),
     task("revisit-shards",    Server(revisit_shards),               Tick,       FirstLoop, always),
     task("start-indexers",    Server(start_indexers),               Tick,       FirstLoop, always),
     task("cluster-queries",   Server(tend_cluster_queries),         Tick,       FirstLoop, always),
@@ -73,11 +78,19 @@ pub(super) struct TaskState {
     huge_pages: HugePages,
     /// Time of the next check of resident memory.
     resident_due_ns: Ticks,
+    /// Time from which the next failure of the disk is logged.
+    disk_news_due_ns: Ticks,
+    hot_counter: Spiller,
 }
 
 impl TaskState {
     pub(super) fn new() -> Self {
-        Self { huge_pages: HugePages::begin(), resident_due_ns: Ticks::ZERO }
+        Self {
+            huge_pages: HugePages::begin(),
+            resident_due_ns: Ticks::ZERO,
+            disk_news_due_ns: Ticks::ZERO,
+            hot_counter: Spiller::new(0),
+        }
     }
 }
 
@@ -88,6 +101,10 @@ fn always(_: &Engine, _: &Worker) -> bool {
 /// Whether DEBUG PAUSE-CRON is off.
 fn cron_is_on(engine: &Engine, _: &Worker) -> bool {
     !engine.debug.cron_paused.load(Relaxed)
+}
+
+fn has_disk(engine: &Engine, _: &Worker) -> bool {
+    engine.shards.cold.store().is_some()
 }
 
 /// Data that is being loaded neither expires nor is evicted.
@@ -258,12 +275,37 @@ fn evict(step: &mut Step<'_>) -> bool {
     let maxmemory = step.worker.runtime.maxmemory;
     let is_over = || maxmemory > 0 && memory::counted() > ledger::data_max(maxmemory);
 
-    let has_more =
-        is_over() && eviction::make_room(step.engine, step.worker, 0) == Ok(Room::Evicting);
+    let room = is_over().then(|| eviction::make_room(step.engine, step.worker, 0));
+    if room == Some(Ok(Room::Awaited(&wait::SPILL))) {
+        step.again_at(step.shared.clock.ticks_ns() + 1_000_000);
+    }
     if step.worker.index == 0 {
         step.engine.sample_over_maxmemory(is_over(), step.worker.now.steady_ms);
     }
-    has_more
+    room == Some(Ok(Room::Evicting))
+}
+
+fn evict_unreadable(step: &mut Step<'_>) -> bool {
+    spill::evict_unreadable(step.engine, step.worker)
+}
+
+fn count_hot_values(step: &mut Step<'_>) {
+    spill::count_hot(step.engine, step.worker, &mut step.state.hot_counter);
+}
+
+/// Ends the reads that hang, and logs a failure of the disk every ten seconds at most.
+fn watch_disk(step: &mut Step<'_>) {
+    const QUIET_NS: u64 = 10_000_000_000;
+    let Some(store) = step.engine.shards.cold.store() else { return };
+    store.fail_late_fetches();
+
+    let now_ns = step.shared.clock.ticks_ns();
+    if now_ns >= step.state.disk_news_due_ns
+        && let Some(news) = store.take_news()
+    {
+        step.state.disk_news_due_ns = now_ns + QUIET_NS;
+        log::warning(&news);
+    }
 }
 
 fn revisit_shards(step: &mut Step<'_>) {

@@ -8,7 +8,7 @@
 //! While a large key is captured in parts, its record stays open and writers' captures are queued.
 //! The queue grows as a fork's copied pages would: each entry of the cut is captured at most once.
 //! The queue does not count against `maxmemory`, and never fails a snapshot. A snapshot
-//! is aborted only if the requested format cannot represent a value.
+//! fails only if the requested format cannot represent a value, or a cold one cannot be read. It never omits a key.
 //!
 //! A large string is compressed only if the ledger has room for the result. Otherwise it is
 //! written from where it lies, because a snapshot can neither wait for memory nor do without the key.
@@ -20,10 +20,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::UnixTime;
 use ochre_base::ledger::{self, Held, Room, holder};
+use ochre_cold::{Hold, ReadError, Stub};
 use ochre_families::dump::value_ref;
+use ochre_keyspace::cold::Unreadable;
 use ochre_keyspace::compression::Pinned;
 use ochre_keyspace::db::{Stored, TextBuffer};
-use ochre_keyspace::entry::Entry;
+use ochre_keyspace::entry::{Entry, Kind};
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::inline::packed_form;
 use ochre_keyspace::shard::DbIndex;
@@ -38,7 +40,7 @@ use ochre_types::capture::Part;
 use ochre_types::value::Value;
 
 use super::Form;
-use super::copies::{Captured, Copies, Run, SharedValue};
+use super::copies::{Captured, ColdValue, Copies, Run, SharedValue};
 
 /// Number of scan steps after which the snapshot thread collects the entries that writers have
 /// copied.
@@ -48,6 +50,9 @@ const PRESSING: usize = 16 << 20;
 /// The size from which encoded records are written, in bytes. Compressed strings can make the records of a run
 /// a thousand times larger than the run.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// The most unreadable keys that one snapshot lists.
+const UNREADABLE_MAX: usize = 10_000;
 
 /// Consecutive encoded records of one database.
 #[derive(Debug)]
@@ -81,8 +86,10 @@ pub(super) struct Records {
     /// Encoder state, locked only by the snapshot thread.
     parts: Mutex<Parts>,
     form: Form,
-    /// The abort reason, if a value was not representable.
+    /// The reason for its failure, if a value was not representable or not readable.
     refusal: Mutex<Option<String>>,
+    /// The keys whose cold values are damaged.
+    unreadable: Mutex<Vec<Unreadable>>,
     clock: AccessClock,
     /// Whether access clocks are written: an eviction policy uses them.
     with_access: bool,
@@ -138,6 +145,7 @@ impl Records {
             }),
             form,
             refusal: Mutex::default(),
+            unreadable: Mutex::default(),
             clock,
             with_access,
             dictionaries,
@@ -210,7 +218,12 @@ impl Records {
         drop((parts.open.take(), std::mem::take(&mut parts.encoded)));
     }
 
-    /// The abort reason, if a value was not representable.
+    /// Takes the list of the keys whose cold values are damaged.
+    pub(super) fn take_unreadable(&self) -> Vec<Unreadable> {
+        std::mem::take(&mut self.unreadable.lock())
+    }
+
+    /// The reason for its failure, if a value was not representable or not readable.
     pub(super) fn refusal(&self) -> Option<String> {
         self.refusal.lock().clone()
     }
@@ -312,7 +325,66 @@ impl Records {
             }
             piece.end_record(write);
         }
+
+        let mut rest = &run.cold[..];
+        while !rest.is_empty() && self.is_wanted() {
+            let mut bytes = 0;
+            let fits = |cold: &&ColdValue| {
+                bytes += cold.hold.stub().length();
+                bytes <= PIECE_BYTES / 2
+            };
+            let batch;
+            (batch, rest) = rest.split_at(rest.iter().take_while(fits).count().max(1));
+            self.encode_cold(batch, encoder, dialect, &mut piece, write);
+        }
         write(piece);
+    }
+
+    /// Reads cold values together, and appends their records.
+    fn encode_cold(
+        &self,
+        batch: &[ColdValue],
+        encoder: &mut KeysEncoder,
+        dialect: &Dialect,
+        piece: &mut Encoded,
+        write: &mut impl FnMut(Encoded),
+    ) {
+        let fetch = batch[0].hold.store().read(batch.iter().map(|it| it.hold.stub()).collect());
+        for ColdValue { key, meta, hold } in batch {
+            let stub = hold.stub();
+            let read = fetch.clone().and_then(|it| it.get(stub).expect("the fetch has ended"));
+            let mut room = None;
+            match read {
+                Ok(string) if stays_in_place(string.len(), dialect, &mut room) => {
+                    encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
+                    piece.string = Some(string);
+                }
+                Ok(bytes) => {
+                    let mut buffer = TextBuffer::default();
+                    let value =
+                        value_ref(&Stored::Inline(Kind::of_stub(stub), &bytes), &mut buffer);
+                    self.encode_one(encoder, &mut piece.bytes, key, value, meta);
+                }
+                Err(error) => {
+                    debug_assert!(hold.has_region(), "a captured stub keeps its record");
+                    self.fail_to_read(piece.db, key, stub, error);
+                }
+            }
+            piece.end_record(write);
+        }
+    }
+
+    /// Fails the snapshot. After a damaged value it still reads on, so that a cache learns of all such keys.
+    fn fail_to_read(&self, db: DbIndex, key: &[u8], stub: Stub, error: ReadError) {
+        let shown = crate::process::log::key(key);
+        self.refusal.lock().get_or_insert_with(|| format!("cannot save key '{shown}': {error}"));
+
+        let mut unreadable = self.unreadable.lock();
+        if error == ReadError::Damaged && unreadable.len() < UNREADABLE_MAX {
+            unreadable.push(Unreadable { db, name: key.into(), stub });
+        } else {
+            self.give_up();
+        }
     }
 }
 
@@ -341,6 +413,11 @@ impl Capture for Records {
             },
         };
         self.copies.push(db, captured, by);
+    }
+
+    fn take_cold(&self, db: DbIndex, entry: &Entry<'_>, hold: Hold, by: By) {
+        let meta = self.meta(entry.key, entry.expiry, entry.access, entry.is_blessed());
+        self.copies.push(db, Captured::Cold(ColdValue { key: entry.key.into(), meta, hold }), by);
     }
 
     fn take_page(&self, db: DbIndex, page: &Page<'_>) {

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use ochre_base::ledger::{Held, holder};
 use ochre_base::memory::occupied;
 use ochre_base::word_lock::Mutex;
+use ochre_cold::Hold;
 use ochre_keyspace::entry::{Entry, Kind};
 use ochre_keyspace::shard::DbIndex;
 use ochre_keyspace::snapshot::By;
@@ -49,6 +50,7 @@ pub(super) struct Run {
     paged: Vec<u8>,
     pages: Vec<CopiedPage>,
     pub(super) shared: Vec<SharedValue>,
+    pub(super) cold: Vec<ColdValue>,
     /// Bytes of the shared values.
     shared_bytes: usize,
     /// Bytes of the shared values that writers have replaced.
@@ -59,7 +61,8 @@ pub(super) struct Run {
 impl Run {
     /// Whether to start a new run instead of reallocating this one under a lock.
     fn is_full(&self) -> bool {
-        self.len() + self.shared_bytes >= RUN_BYTES || self.shared.len() >= RUN_SHARED
+        self.len() + self.shared_bytes >= RUN_BYTES
+            || self.shared.len() + self.cold.len() >= RUN_SHARED
     }
 
     /// Total size of the copied data, in bytes.
@@ -73,13 +76,15 @@ impl Run {
         self.paged.clear();
         self.pages.clear();
         self.shared.clear();
+        self.cold.clear();
         self.shared_bytes = 0;
         self.retained.set(0);
     }
 
     fn count_buffers(&mut self) {
         let lists = self.pages.capacity() * size_of::<CopiedPage>()
-            + self.shared.capacity() * size_of::<SharedValue>();
+            + self.shared.capacity() * size_of::<SharedValue>()
+            + self.cold.capacity() * size_of::<ColdValue>();
         self.buffers
             .set(occupied(self.entries.capacity()) + occupied(self.paged.capacity()) + lists);
     }
@@ -116,6 +121,14 @@ pub(super) struct SharedValue {
     pub(super) value: Value,
 }
 
+/// A key whose value is on the disk.
+#[derive(Debug)]
+pub(super) struct ColdValue {
+    pub(super) key: Box<[u8]>,
+    pub(super) meta: KeyMeta,
+    pub(super) hold: Hold,
+}
+
 /// One item to capture.
 pub(super) enum Captured<'a> {
     /// A whole entry, to be copied.
@@ -126,6 +139,8 @@ pub(super) enum Captured<'a> {
     Packed(&'a Entry<'a>, Kind, &'a [u8]),
     /// A value that is shared with the keyspace until its key changes.
     Shared(SharedValue),
+    /// A value whose record is kept until the snapshot thread has read it.
+    Cold(ColdValue),
 }
 
 /// The per-thread capture queues of one snapshot.
@@ -179,6 +194,10 @@ impl Queue {
                 let replaced_bytes = if by == By::Change { bytes } else { 0 };
                 run.retained.add(occupied(shared.key.len()) + replaced_bytes);
                 run.shared.push(shared);
+            }
+            Captured::Cold(cold) => {
+                run.retained.add(occupied(cold.key.len()));
+                run.cold.push(cold);
             }
         }
 

@@ -15,14 +15,19 @@ use ochre_config::Settings;
 use ochre_disk::{self as disk, File, Marked};
 
 use super::aof::directory::{self, Directory};
-use super::identity;
+use super::{cold, identity};
 use crate::process::{log, reason, temporary};
 
 /// The names of snapshots that may be the best copy of the data, without their marks.
 const SNAPSHOTS: [&str; 2] = ["temp.rdb", "temp-backup.rdb"];
 /// The names of the other temporary data files, without their marks.
-const OTHERS: [&str; 4] =
-    ["temp-rewriteaof.aof", "temp-rewriteaof.rdb", "temp-received.rdb", "temp-sync.rdb"];
+const OTHERS: [&str; 5] = [
+    "temp-rewriteaof.aof",
+    "temp-rewriteaof.rdb",
+    "temp-received.rdb",
+    "temp-sync.rdb",
+    cold::NAME,
+];
 
 /// Removes the leftovers of the data files. Call it before the load. Returns the complete snapshots
 /// that the AOF will make needless.
@@ -30,6 +35,9 @@ pub(crate) fn remove(settings: &Settings) -> Vec<PathBuf> {
     let mut complete = Vec::new();
     remove_where(&settings.dir, |name, path| is_left_snapshot(settings, name, path, &mut complete));
 
+    if settings.cold_dir != settings.dir {
+        remove_marked(&settings.cold_dir, cold::NAME);
+    }
     remove_beside(&settings.dir.join(identity::NAME));
     remove_beside(&settings.cluster.config_file);
     remove_beside(&Directory::of(settings).manifest_path());
@@ -40,8 +48,11 @@ pub(crate) fn remove(settings: &Settings) -> Vec<PathBuf> {
 pub(crate) fn remove_beside(target: &Path) {
     let (Some(dir), Some(name)) = (target.parent(), target.file_name()) else { return };
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let plain = format!("{}.tmp", name.display());
+    remove_marked(dir, &format!("{}.tmp", name.display()));
+}
 
+/// Removes the unused files whose names are `plain` with a mark.
+fn remove_marked(dir: &Path, plain: &str) {
     remove_where(dir, |name, path| {
         Ok(Marked::parse(name).is_some_and(|it| it.plain == plain) && !File::is_locked(path)?)
     });

@@ -20,6 +20,7 @@
 pub(crate) mod aof;
 pub(crate) mod backup;
 mod capture;
+pub(crate) mod cold;
 mod copies;
 pub(crate) mod foreign_keys;
 pub(crate) mod home;

@@ -458,6 +458,7 @@ impl Cut {
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
         }
+        *engine.unreadable.lock() = records.take_unreadable();
         // An unrepresentable value may be among the last records.
         match records.refusal() {
             Some(why) => Err(io::Error::other(why)),

@@ -20,6 +20,7 @@ use ochre_engine::state::snapshots::Work;
 use super::host::Process;
 use crate::link::members;
 use crate::persist::aof::rewrite::After;
+use crate::persist::cold::ColdError;
 use crate::process::{allocator, container, crash, enter_dir, instance, log, open_files, reason};
 use crate::sentinel_port;
 use crate::sockets::tls::Tls;
@@ -43,6 +44,8 @@ const ACTIONS: &[(&str, Action)] = &[
     ("listen", Fallible(|change| listen(change, Cause::Port))),
     ("bind", Fallible(|change| listen(change, Cause::Bind))),
     ("sentinel-port", Fallible(|change| move_web_port(change, open_sentinel_port))),
+    // The file cannot shrink again, so this is the last action that can fail.
+    ("cold-file", Fallible(follow_maxdisk)),
     ("allocator-thread", Final(switch_allocator_thread)),
     ("check-maxmemory", Final(|change| container::check_maxmemory(change.settings))),
     ("note-writable", Final(note_writable)),
@@ -93,6 +96,8 @@ pub(crate) struct NotApplied {
 /// The reason that a directive cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Cause {
+    #[error(transparent)]
+    Cold(#[from] ColdError),
     #[error("it affects the whole process, which an embedded server does not own")]
     WholeProcess,
     #[error(
@@ -291,6 +296,11 @@ fn check_group(&Change { engine, settings, .. }: &Change<'_>) -> Result<Undo, Ca
         || is_running(Side::Import)
         || !engine.cluster.open_slots().is_empty();
     if moves_slots { Err(Cause::SlotsMove) } else { Ok(Undo::RunAgain) }
+}
+
+fn follow_maxdisk(change: &Change<'_>) -> Result<Undo, Cause> {
+    change.process.cold.follow(change.engine, change.settings)?;
+    Ok(Undo::RunAgain)
 }
 
 fn check_primary_port(change: &Change<'_>) -> Result<Undo, Cause> {

@@ -70,6 +70,8 @@ pub(crate) struct Process {
     /// Memory in use just after startup, in bytes.
     startup_memory: usize,
     directory_checks: crate::process::data_directory::Checks,
+    /// The file of `maxdisk`.
+    pub(crate) cold: crate::persist::cold::ColdFile,
     /// Whether startup has loaded the data.
     pub(crate) has_loaded: AtomicBool,
     /// Opens connections to the event loops, for the console and for recovery.
@@ -114,6 +116,7 @@ impl Process {
             loops: settings.io_threads.max(1),
             startup_memory: ochre_base::memory::used(),
             directory_checks: crate::process::data_directory::Checks::default(),
+            cold: Default::default(),
             has_loaded: AtomicBool::new(false),
             manager: manager.clone(),
             entrance: shared,

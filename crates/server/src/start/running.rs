@@ -208,6 +208,7 @@ pub(crate) fn start(
 
     if let Err(error) = begun {
         running.stop_loops();
+        host.cold.close(engine);
         if !instance::owns_process() {
             free(engine, shared);
         }
@@ -243,6 +244,7 @@ impl Running {
 
         shared.aof.finish(engine);
         shared.identity.close(engine);
+        self.host.cold.close(engine);
         // An embedded server joins its threads, which remove their files themselves.
         if instance::owns_process() {
             temporary::remove_own(&engine.settings().dir);
@@ -350,6 +352,7 @@ impl Running {
             identity::check_before_load(settings, recovery.until.is_some())
                 .map_err(identity_error)?;
         }
+        self.host.cold.follow(engine, settings)?;
         link::role::take_primary(engine);
         if recovery.from.is_none() {
             ignored::check_aof(engine, &shared.aof)?;

@@ -39,11 +39,15 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
             verdict.broken("exit", life.span.end, format!("node {node} has ended: {last}"));
         }
         let is_misconfigured = plan.servers.iter().any(|server| server.is_misconfigured);
-        if let Some(event) = life.events(is!(Trace::StreamError { .. })).next()
-            && let Trace::StreamError { error } = &event.trace
-            && !is_misconfigured
-        {
-            verdict.broken("stream", event.time, format!("node {node}: {error}"));
+        let may_fail_to_read =
+            history.suffers(node, &[Cause::FailingDisk, Cause::SlowDisk], life.span.clone());
+        for event in life.events(is!(Trace::StreamError { .. })) {
+            if let Trace::StreamError { error } = &event.trace
+                && !is_misconfigured
+                && !(may_fail_to_read && error.contains("IOERR"))
+            {
+                verdict.broken("stream", event.time, format!("node {node}: {error}"));
+            }
         }
         check_shutdown(plan, history, life, verdict);
     }

@@ -121,7 +121,8 @@ fn give(run: &Run, order: Order, dice: &mut Dice) -> Result<()> {
         Order::LimitMemory => {
             let info = run.ask(node, "INFO memory")?;
             let used = field(&info, "used_memory").context("INFO has no used_memory")?;
-            tell(run, node, &format!("CONFIG SET maxmemory {}", dice.pick(&[used, used, "0"])))
+            let limit = dice.pick(&[used, used, crate::cold::ample_maxmemory(&run.plan)]);
+            tell(run, node, &format!("CONFIG SET maxmemory {limit}"))
         }
         _ => {
             let cause = if order == Order::Force { Cause::Forced } else { Cause::Operator };
@@ -199,7 +200,10 @@ pub(crate) fn finish_move_over(run: &Run) -> Result<()> {
 pub(crate) fn lift_memory_limits(run: &Run) -> Result<()> {
     if run.plan.orders.contains(&Order::LimitMemory) {
         for node in run.plan.server_nodes() {
-            run.ask(node, "CONFIG SET maxmemory 0")?;
+            run.ask(
+                node,
+                &format!("CONFIG SET maxmemory {}", crate::cold::ample_maxmemory(&run.plan)),
+            )?;
         }
     }
     Ok(())

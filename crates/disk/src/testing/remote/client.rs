@@ -134,6 +134,19 @@ impl Handle for RemoteFile {
         self.disk.call(self.request("write").bytes(bytes)).map(drop)
     }
 
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.disk.call(self.request("write_at").number(offset).bytes(bytes)).map(drop)
+    }
+
+    fn read_many(&self, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>> {
+        let read = |(offset, buffer): &mut (u64, &mut [u8])| {
+            let request = self.request("read_at").number(*offset).number(buffer.len() as u64);
+            buffer.copy_from_slice(&self.disk.call(request)?.take_bytes()?);
+            Ok(())
+        };
+        reads.iter_mut().map(read).collect()
+    }
+
     fn seek(&self, offset: u64) -> io::Result<()> {
         self.disk.call(self.request("seek").number(offset)).map(drop)
     }

@@ -128,6 +128,13 @@ fn answer_for_file(file: &dyn Handle, mut request: Message) -> io::Result<Messag
             reply = reply.bytes(&buffer[..count]);
         }
         b"write" => file.write(&request.take_bytes()?)?,
+        b"write_at" => file.write_at(request.take_number()?, &request.take_bytes()?)?,
+        b"read_at" => {
+            let offset = request.take_number()?;
+            let mut buffer = vec![0; request.take_number()? as usize];
+            file.read_many(&mut [(offset, &mut buffer)]).into_iter().collect::<io::Result<()>>()?;
+            reply = reply.bytes(&buffer);
+        }
         b"seek" => file.seek(request.take_number()?)?,
         b"truncate" => file.truncate(request.take_number()?)?,
         b"sync" => file.sync()?,

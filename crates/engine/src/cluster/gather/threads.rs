@@ -188,7 +188,7 @@ fn run(engine: &'static Engine, worker: &mut Worker, job: &Job) -> Result<Output
         |data| {
             call_handler(
                 data,
-                Call { row, args, keys: &[], may_block: false },
+                Call { row, args, keys: &[], may_block: false, is_hot: false },
                 out.reply(job.protocol),
             )
         },

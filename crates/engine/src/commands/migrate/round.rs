@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ochre_base::ledger::{Held, Lack};
+use ochre_base::ledger::Held;
 use ochre_command::Key;
+use ochre_command::ReplyError;
 use ochre_command::data::Env;
 use ochre_command::data::{Class, Data};
 use ochre_families::dump::{Form, payload, payload_capacity, payload_with_capacity};
@@ -81,7 +82,7 @@ pub(super) fn gather(
                         items.push(item);
                     }
                     Ok(None) => {}
-                    Err(_) => note_error(migration, Some(NO_MEMORY.to_owned())),
+                    Err(error) => note_error(migration, Some(error.0.into_owned())),
                 }
             }
         });
@@ -96,19 +97,22 @@ fn take(
     data: &mut Data<'_>,
     migration: &Migration,
     pending: Pending,
-) -> Result<Option<Item>, Lack> {
+) -> Result<Option<Item>, ReplyError> {
     let Pending { name, again } = pending;
     let key = Key::new(&name);
     let now_ms = data.env.now.unix_ms;
     let asks = engine.cluster.is_on();
 
-    let put = data.find(key).map(|slot| {
+    let put = data.find(key).map(|slot| -> Result<Put, ReplyError> {
         let expiry = data.expiry_at(key, slot);
         let db = data.db_of(key);
-        let stored = db.stored(&db.entry(slot));
-        let capacity = payload_capacity(&stored);
-        let make = || payload_with_capacity(&stored, data.env, migration.form, capacity);
-        let (payload, _size) = Held::take(capacity, make)?;
+        let made = db.with_stored(&db.entry(slot), |stored| {
+            let capacity = payload_capacity(&stored);
+            Held::take(capacity, || {
+                payload_with_capacity(&stored, data.env, migration.form, capacity)
+            })
+        });
+        let (payload, _size) = made?.map_err(|_| ReplyError::fixed(NO_MEMORY))?;
         let ttl_ms = expiry.map_or(0, |at| (at - now_ms).max(1));
         Ok(Put { ttl_ms, payload, replace: migration.replace || again, asks, _size })
     });
@@ -279,7 +283,7 @@ fn has_changed_stream(
     }
     let Some(put) = &item.put else { return false };
     let Some(slot) = db.find(key) else { return false };
-    let stored = db.stored(&db.entry(slot));
+    let Ok(stored) = db.stored(&db.entry(slot)) else { return false };
     matches!(stored, Stored::Object(Value::Stream(_)))
         && payload(&stored, env, migration.form) != put.payload
 }

@@ -8,6 +8,7 @@ use ochre_command::ReplyError;
 use ochre_command::outcome::{unknown_subcommand, wrong_arity};
 use ochre_command::spec::{Flags, Group, Special};
 use ochre_config::{Compat, Settings};
+use ochre_keyspace::cold::{self, Halt};
 use ochre_script::wording;
 
 use super::{Request, Stop, Verdict, migration};
@@ -265,14 +266,40 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     } else {
         make_room(cx.engine, cx.worker, request.args.iter().map(|arg| arg.len()).sum())
     };
-    cx.worker.is_out_of_memory = room == Ok(Room::Full);
+    cx.worker.is_out_of_memory = matches!(room, Ok(Room::Full(_)));
     match room {
         Ok(Room::Enough | Room::Evicting | Room::Suspended) => Ok(()),
-        Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
-        // Only a command that may allocate waits for compression, or for keys that are in use.
+        Ok(Room::Full(halt)) => refuse_if(any_has(cx, request, Flags::DENYOOM), oom_text(halt)),
+        // Only a command that may allocate waits for compression, for the disk, or for keys that are in use.
         _ if !any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => Ok(()),
-        Ok(Room::Compressing) => Err(Stop::Wait(&wait::COMPRESSION)),
+        Ok(Room::Awaited(reason)) => {
+            if let Some(store) = cx.engine.shards.cold.store().filter(|_| *reason == wait::SPILL) {
+                store.count_wait();
+            }
+            Err(Stop::Wait(reason))
+        }
         Err(refusal) => Err(Stop::Retry(refusal)),
+    }
+}
+
+/// The error above `maxmemory`. It says why no value is spilled, and begins like that of Redis.
+fn oom_text(halt: Halt) -> &'static str {
+    macro_rules! oom {
+        ($why:literal) => {
+            concat!("OOM command not allowed when used memory > 'maxmemory'. ", $why)
+        };
+    }
+    match halt {
+        Halt::Off | Halt::Disk(cold::Refusal::Busy | cold::Refusal::NoMemory) => OOM,
+        Halt::Crowded => {
+            oom!("Keys and values that cannot go to the disk fill it: raise 'maxmemory'.")
+        }
+        Halt::Disk(cold::Refusal::Full) => {
+            oom!("The file of cold values is full too: raise 'maxdisk'.")
+        }
+        Halt::Disk(cold::Refusal::Failing) => {
+            oom!("The file of 'maxdisk' cannot be written: see the log.")
+        }
     }
 }
 
@@ -412,7 +439,7 @@ pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     if loading.is_incomplete() && !loading.is_on() {
         refuse_if(
             loading.is_torn() && any_has(cx, request, Flags::READONLY),
-            "MASTERDOWN This replica had no memory for a write of its primary, and needs a snapshot.",
+            "MASTERDOWN This replica lacked the memory or the disk for a write of its primary, and needs a snapshot.",
         )?;
 
         // After a failed load, each key would seem to be missing. DBSIZE may say that there are none.

@@ -32,7 +32,7 @@ use crate::zset::store::{Logged, reserve, store};
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-const STORES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
+const STORES: KeyFlags = KeyFlags::REPLACES;
 const COST: &str = "O(N+log(M)) where N is the number of members in the cells that cover the area \
                     and M that of the set.";
 

@@ -22,7 +22,7 @@ use crate::expire::note_past;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const WRITE_FAST: Flags = WRITE.union(Flags::FAST);
-const OVERWRITES: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));
+const OVERWRITES: KeySpec = KeySpec::one(1, KeyFlags::REPLACES);
 const EXCHANGES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
 
 /// Specs of the commands in this file.
@@ -41,7 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[
              PXAT unix-time-milliseconds | KEEPTTL]",
         ),
     CommandSpec::new("setnx", 3, WRITE_FAST, Group::String, setnx)
-        .keys(&[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::INSERT))])
+        .keys(&[KeySpec::one(1, KeyFlags::CREATES)])
         .deprecated("2.6.12", "`SET` with the `NX` argument")
         .copies(Copies::OnceButValue)
         .docs("1.0.0", "Stores a string at a key, unless the key exists.", "O(1)", "key value"),
@@ -92,10 +92,17 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Finds SET's key, which counts as read only with the option GET.
+/// Finds SET's key, which counts as read only with the option GET. A comparison needs the value too.
 fn key_of_set(args: &[&[u8]]) -> FoundKeys {
-    let reads = args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"get"));
-    FoundKeys::new(1..2, if reads { EXCHANGES } else { KeyFlags::OW | KeyFlags::UPDATE })
+    let has = |option| args[3..].iter().any(|arg| is(arg, option));
+    let flags = if has("get") {
+        EXCHANGES
+    } else if ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has) {
+        KeyFlags::REPLACES.difference(KeyFlags::UNREAD)
+    } else {
+        KeyFlags::REPLACES
+    };
+    FoundKeys::new(1..2, flags)
 }
 
 // HOT PATH: one lookup, one copy over the old value.

@@ -35,8 +35,7 @@ const READ: Flags = Flags::READONLY.union(Flags::MOVABLEKEYS);
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLEKEYS);
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const INPUTS: &[KeySpec] = &[KeySpec::counted(1, READS)];
-const STORES: &[KeySpec] =
-    &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)), KeySpec::counted(2, READS)];
+const STORES: &[KeySpec] = &[KeySpec::one(1, KeyFlags::REPLACES), KeySpec::counted(2, READS)];
 const UNION_COST: &str = "O(N)+O(N*log(N)) where N is the number of members of all inputs.";
 const INTER_COST: &str = "O(N*K)+O(M*log(M)) where N is the number of members of the smallest \
                           input, K the number of inputs and M the number of members of the result.";

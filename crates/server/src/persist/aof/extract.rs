@@ -400,7 +400,7 @@ impl Extractor<'_> {
             let payload = match self.later.written.get(&(origin, entry.key.into())) {
                 Some(last) if *last >= end => Vec::new(),
                 _ => ochre_rdb::dump(
-                    value_ref(&data.stored(entry), &mut TextBuffer::default()),
+                    value_ref(&data.hot(entry), &mut TextBuffer::default()),
                     &Dialect::REDIS_8.compress(false),
                 ),
             };

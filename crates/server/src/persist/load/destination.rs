@@ -1,8 +1,12 @@
 //! The shards that a load fills, and the memory that it may take for them.
 
+use std::time::Duration;
+
 use ochre_base::ledger::{self, Room};
 use ochre_base::memory;
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::spill;
+use ochre_keyspace::cold::Spiller;
 use ochre_keyspace::compression::Window;
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
@@ -69,6 +73,7 @@ impl Destination<'_> {
     /// `offset` is the position in the input.
     pub(crate) fn keep_limit(&self, offset: u64) -> Result<(), TooLarge> {
         self.compress(offset);
+        spill::keep_limit(self.engine, &mut Spiller::new(offset), self, Duration::MAX);
         self.take(0).map(drop)
     }
 

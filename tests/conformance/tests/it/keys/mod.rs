@@ -2,6 +2,7 @@
 //! defragmentation.
 
 mod cache;
+pub(crate) mod cold;
 mod compression;
 mod defrag;
 mod dump;

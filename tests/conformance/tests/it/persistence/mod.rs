@@ -4,6 +4,7 @@ mod aof_files;
 mod backups;
 mod buckets;
 mod check_tools;
+mod cold_disk;
 mod crash;
 mod damage;
 mod disk_faults;

@@ -36,7 +36,7 @@ fn can_refuse_results() -> bool {
 }
 
 fn is_refusal(reply: &Value) -> bool {
-    reply.error().is_some_and(|text| text.starts_with(b"MASTERDOWN This replica had no memory"))
+    reply.error().is_some_and(|text| text.starts_with(b"MASTERDOWN This replica lacked the memory"))
 }
 
 /// Reads both ends of [`TRANSACTION`] while it is applied, until the replica refuses that.

@@ -20,6 +20,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, TempDir, Value, time};
 
 use super::replica::ochre;
+use crate::keys::cold;
 use crate::{PrintSeed, seed};
 
 /// Defaults that only the primary has. The log must not depend on them.
@@ -40,14 +41,32 @@ struct Deployment {
     client: Client,
     replica: Server,
     late_replica: Server,
+    _cold_dir: TempDir,
+}
+
+/// The form of the values on the primary and on its first replica.
+#[derive(Clone, Copy, PartialEq)]
+enum Values {
+    Hot,
+    /// Each command spills its keys. A handler that meets a cold value then ends the server.
+    Cold,
 }
 
 impl Deployment {
-    fn start() -> Self {
-        let primary = ochre(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    fn start(values: Values) -> Self {
+        let dir = cold::cold_dir();
+        let limits = if values == Values::Cold { "--maxmemory 1gb --maxdisk 64mb" } else { "" };
+        let start = |options: &[&str]| {
+            let server = ochre(&[options, &cold::options(&dir, limits)].concat());
+            if values == Values::Cold {
+                server.client().ok("DEBUG COLD ALWAYS");
+            }
+            server
+        };
+        let primary = start(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
         let client = primary.client();
-        let replica = ochre(&super::parallel::SMALL_WINDOWS);
-        let mut all = Self { primary, client, replica, late_replica: ochre(&[]) };
+        let replica = start(&super::parallel::SMALL_WINDOWS);
+        let mut all = Self { primary, client, replica, late_replica: ochre(&[]), _cold_dir: dir };
         all.run("DEBUG SET-ACTIVE-EXPIRE 0");
         all.run(OTHER_DEFAULTS);
 
@@ -173,19 +192,26 @@ fn rows(client: &mut Client, are_global: bool) -> Vec<Row> {
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn every_write_on_keys_replays_exactly() {
-    replay_writes_on_keys(CASES_PER_ROUND, None);
+    replay_writes_on_keys(Values::Hot, CASES_PER_ROUND, None);
+}
+
+/// R3.8.
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn every_command_on_cold_keys_runs_and_replays_exactly() {
+    replay_writes_on_keys(Values::Cold, CASES_PER_ROUND, None);
 }
 
 /// The cases come in random order, and four rounds take each way through a round.
 #[test]
 fn a_sample_of_the_writes_on_keys_replays_exactly() {
-    replay_writes_on_keys(CASES_PER_ROUND / 6, Some(4));
+    replay_writes_on_keys(Values::Hot, CASES_PER_ROUND / 6, Some(4));
 }
 
 /// Runs the generator's cases, or only so many rounds of them.
-fn replay_writes_on_keys(cases_per_round: usize, rounds: Option<usize>) {
+fn replay_writes_on_keys(values: Values, cases_per_round: usize, rounds: Option<usize>) {
     let seed = PrintSeed(seed());
-    let mut all = Deployment::start();
+    let mut all = Deployment::start(values);
     let rows = rows(&mut all.client, false);
     let mut generator = Generator::new(&rows, seed.0);
 
@@ -225,7 +251,7 @@ fn replay_writes_on_keys(cases_per_round: usize, rounds: Option<usize>) {
 #[test]
 fn every_write_on_the_whole_server_replays_exactly() {
     let seed = PrintSeed(seed());
-    let mut all = Deployment::start();
+    let mut all = Deployment::start(Values::Hot);
     let rows = rows(&mut all.client, true);
     let mut generator = Generator::new(&rows, seed.0);
 
@@ -275,7 +301,7 @@ fn the_comparison_notices_what_a_digest_does_not() {
 /// These sequences are too rare for the generator to find them with every seed.
 #[test]
 fn rare_sequences_replay_exactly() {
-    let mut all = Deployment::start();
+    let mut all = Deployment::start(Values::Hot);
     for sequence in [
         // The last ID falls below a deleted entry.
         "XADD a 1 f v; XADD a 5 g v; XDEL a 5; XSETID a 5 MAXDELETEDID 1; XSETID a 2; XADD a 3 f v",
@@ -296,7 +322,7 @@ fn rare_sequences_replay_exactly() {
 
 #[test]
 fn a_lexicographic_range_over_different_scores_replays_exactly() {
-    let mut all = Deployment::start();
+    let mut all = Deployment::start(Values::Hot);
     // The set is a tree on the primary, and packed on its copies.
     for score in 0..100 {
         all.run(&format!("ZADD z {score} {}", score * 37 % 100));

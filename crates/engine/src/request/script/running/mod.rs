@@ -49,6 +49,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::admit::{self, Retry, Scope};
 use crate::request::execution::Execution;
+use crate::request::fetch::{self, Databases};
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::{Code, Local, constants, lookup};
@@ -210,7 +211,12 @@ pub(crate) fn run(
     let in_transaction = cx.outer_locks.is_some();
     let locked = match cx.outer_locks.take() {
         Some(locked) => locked,
-        None => admit::sequence(cx, scope)?,
+        None => {
+            if fetch::may_wait(cx) {
+                fetch::before_sequence(cx, &keys, Databases::Selected)?;
+            }
+            admit::sequence(cx, scope)?
+        }
     };
     if let Some(proof_error) = proof_error {
         call.mode.note_exclusive(proof_error);
@@ -425,7 +431,7 @@ impl Running {
         // If the script has turned replication off, the command's own effects are dropped. The
         // replicas still need its expirations.
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
-        let call = handler::Call { row, args, keys: &keys, may_block: false };
+        let call = handler::Call { row, args, keys: &keys, may_block: false, is_hot: false };
         let reply = out.reply(protocol);
         let result = handler::run_data(engine, worker, session, &mut execution.locked, call, reply);
         if let Some(kept) = kept {
