@@ -29,6 +29,8 @@ tls:
 
 # A share of the memory limit, a size such as 600mb, or 0 for none.
 maxmemory: 75%
+# A size such as 5gb for cold values on the data volume, or 0 for none: see docs/cold.md. Add it to storage.size.
+maxdisk: 0
 # Further directives for the servers.
 config: ""
 

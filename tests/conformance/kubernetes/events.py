@@ -107,7 +107,7 @@ def refused_changes(release):
 
 @event(lambda release: release.name == "cluster")
 def refused_installations(release: Release) -> None:
-    """A release does not start empty beside volumes of its name, nor does a cluster with an open bus."""
+    """A release does not start empty beside volumes of its name, with an open bus, or with `maxdisk` alone."""
 
     def refusal(name: str, values: str) -> str:
         words = ["helm", "install", name, CHART, "-n", release.name, "--dry-run=server", "--set", f"passwordSecret=a,nodeSecret=b,{values}"]
@@ -120,6 +120,8 @@ def refused_installations(release: Release) -> None:
     cluster = "mode=cluster,networkPolicy.enabled=true"
     assert "any pod could join" in refusal("new", "mode=cluster")
     assert refusal("new", cluster) == ""
+    assert "maxdisk needs a maxmemory" in refusal("new", "maxdisk=1gb,maxmemory=0")
+    assert refusal("new", "maxdisk=1gb") == ""
 
     for name, suffix, labels, values, text in [
         ("earlier", "0", {}, cluster, "earlier chart"),

@@ -38,6 +38,9 @@ port {{ last . }}
 {{- $v := $root.Values -}}
 {{ include "ochre.commonConfig" (list $root "" (eq $v.mode "group" | ternary 6380 6379)) }}
 maxmemory {{ include "ochre.plain" $v.maxmemory }}
+{{- if ne (toString $v.maxdisk) "0" }}
+maxdisk {{ include "ochre.plain" $v.maxdisk }}
+{{- end }}
 appendonly {{ and (eq $v.mode "group") $v.group.cache | ternary "no" "yes" }}
 {{- with include "ochre.syncReplicas" $root | int }}
 min-sync-replicas {{ . }}

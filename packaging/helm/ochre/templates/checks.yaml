@@ -34,6 +34,9 @@
 {{- if and (hasSuffix "%" (toString $v.maxmemory)) (not (dig "limits" "memory" "" ($v.resources | default dict))) }}
   {{- fail "maxmemory is a share of resources.limits.memory. Set that limit, or give maxmemory as a size." }}
 {{- end }}
+{{- if and (ne (toString $v.maxdisk) "0") (eq (toString $v.maxmemory) "0") }}
+  {{- fail "maxdisk needs a maxmemory above 0, which says how much stays in memory." }}
+{{- end }}
 {{- if $v.restore.url }}
   {{- if not $v.restore.id }}{{ fail "Set restore.id to a new name, such as the date. Under one name, a restore happens only once." }}{{ end }}
   {{- if or (eq $v.mode "cluster") (and (eq $v.mode "sentinel") $sync) }}
