@@ -15,15 +15,26 @@ use crate::world::NodeId;
 use crate::{journals, millis, seconds};
 
 /// The settings with which the servers of such a seed start.
-pub(crate) const DIRECTIVES: &str = "maxmemory 1gb\nmaxdisk 1mb";
+const DIRECTIVES: &str = "maxmemory 1gb\nmaxdisk 1mb";
 /// Number of the keys that the client overwrites. They fill about half of the file.
 const KEYS: usize = 300;
 /// The most bytes that a client writes in a run, because a simulated disk keeps them all.
 const WRITTEN_MAX: usize = 2 << 20;
 
-/// A small socket buffer would take too long for the client's writes.
+/// Gives some plans a file. A small socket buffer would take too long for the client's writes.
+pub(crate) fn add_to(plan: &mut Plan) {
+    if plan.system.seed % 9 == 7 && plan.system.socket_buffer > 64 << 10 {
+        plan.directives.push(DIRECTIVES.to_owned());
+    }
+}
+
+/// Takes the file out of a plan whose links are too slow for those writes.
+pub(crate) fn remove_from(plan: &mut Plan) {
+    plan.directives.retain(|it| it != DIRECTIVES);
+}
+
 pub(crate) fn is_in(plan: &Plan) -> bool {
-    plan.system.seed % 9 == 7 && plan.system.socket_buffer > 64 << 10
+    plan.directives.iter().any(|it| it == DIRECTIVES)
 }
 
 /// The `maxmemory` that sets no limit.
@@ -56,8 +67,7 @@ fn judge(run: &Run, node: NodeId, info: &str) {
         run.world.note(format!("node {node} has compacted its cold values"));
     }
     let may_fail = [Fault::FailingDisk, Fault::HangingDisk, Fault::SlowDisk];
-    let is_excused =
-        run.plan.kubernetes.is_some() || run.plan.faults.iter().any(|it| may_fail.contains(it));
+    let is_excused = run.plan.faults.iter().any(|it| may_fail.contains(it));
     if !is_zero("cold_read_errors") && !is_excused {
         run.world
             .note_violation("cold", format!("node {node} has failed to read from a sound disk"));

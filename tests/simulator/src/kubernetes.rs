@@ -37,6 +37,7 @@ pub(crate) struct Kubernetes {
 
 /// Moves a plan to Kubernetes.
 pub(crate) fn adapt(plan: &mut Plan, dice: &mut Dice) {
+    crate::cold::remove_from(plan);
     let is_group = plan.sync_replicas > 0;
     // A connection needs a buffer of this size to reach the lowest bandwidth over the plan's distance.
     let in_flight = (2 * plan.distance * BANDWIDTH_MIN).as_secs() as usize;

@@ -239,9 +239,7 @@ impl Plan {
             distance: millis(dice.pick(&[0, 40])),
             strikes_winners: dice.one_in(2),
         };
-        if crate::cold::is_in(&plan) {
-            plan.directives.push(crate::cold::DIRECTIVES.to_owned());
-        }
+        crate::cold::add_to(&mut plan);
         if crate::search::is_in(&plan) {
             plan.orders.extend([Order::MoveSlot, Order::MoveKeys, Order::MoveKeys]);
         }

@@ -22,22 +22,22 @@ pub const PLANTED: &[Planted] = &[
     ("WaitOutLostElection", Cluster, &["protection"], 65599),
     ("AwaitDiverged", Replicas, &["shutdown"], 1602),
     ("LeaveDivergedBehind", Cluster, &["migration"], 4297),
-    ("NeverAsk", Replicas, &["memory"], 11),
+    ("NeverAsk", Replicas, &["memory"], 31),
     ("CarryWithoutAddress", Replicas, &["cold", "journal"], 151),
     ("UncountedCapture", Replicas, &["exit"], 151),
     ("FreeByCompaction", Replicas, &["cold", "recovery"], 1231),
     ("RunOnReplica", Replicas, &["primary-port"], 42),
-    ("VoteTwice", Sentinel, &["vote", "majority"], 1654),
+    ("VoteTwice", Sentinel, &["vote", "majority"], 1693),
     ("ForgetVotes", Sentinel, &["vote", "majority"], 4),
     ("LeadByPlurality", Sentinel, &["majority"], 345),
-    ("FollowOldConfig", Sentinel, &["epoch"], 34),
+    ("FollowOldConfig", Sentinel, &["epoch"], 63),
     ("SkipElection", Sentinel, &["majority"], 4),
     ("NeverDemote", Sentinel, &["recovery"], 4),
     ("HastyDown", Sentinel, &["suspicion"], 4),
     ("WrongReplica", Sentinel, &["choice"], 345),
     ("UnsyncedVote", Sentinel, &["majority"], 4),
     ("TrustEmptyStart", Sentinel, &["protection"], 315),
-    ("StaleOffsets", Sentinel, &["choice", "loss"], 15343),
+    ("StaleOffsets", Sentinel, &["choice", "loss"], 17744),
     ("IgnorePromoted", Sentinel, &["choice"], 1384),
     ("UnsyncedVote", Cluster, &["majority"], 19),
     ("VoteTwice", Cluster, &["vote", "majority"], 697),
@@ -59,10 +59,10 @@ pub const PLANTED: &[Planted] = &[
 /// Like [`PLANTED`], for seeds with `min-sync-replicas`. The tests of `ochre_replication::group` plant
 /// further ones.
 pub const PLANTED_IN_GROUPS: &[Planted] = &[
-    ("NoCatchUp", Sentinel, &["linearizable"], 83),
+    ("NoCatchUp", Sentinel, &["linearizable"], 143),
     ("GiveUp", Cluster, &["move", "linearizable", "recovery"], 179),
     ("GrantEarly", Cluster, &["move", "linearizable", "recovery"], 179),
-    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 35336),
+    ("ForgetRefusal", Cluster, &["move", "linearizable", "recovery"], 37649),
     ("AnswerEarly", Cluster, &["move", "linearizable", "recovery"], 179),
 ];
 
@@ -71,12 +71,12 @@ pub const PLANTED_ON_KUBERNETES: &[Planted] = &[
     ("TrustUnclean", Sentinel, &["linearizable"], 24804),
     ("NoRetention", Sentinel, &["full-sync"], 8603),
     ("IgnoreProgress", Sentinel, &["disconnect"], 234),
-    ("NoReserve", Sentinel, &["liveness"], 2424),
+    ("NoReserve", Sentinel, &["liveness"], 2603),
 ];
 
 /// Like [`PLANTED_IN_GROUPS`], for `--group-peers`.
 pub const PLANTED_WITH_PEERS: &[Planted] =
-    &[("NoPreVote", Replicas, &["stability", "liveness", "recovery", "disconnect"], 5572)];
+    &[("NoPreVote", Replicas, &["stability", "liveness", "recovery", "disconnect"], 7191)];
 
 /// The setting in which seeds find a planted fault.
 pub fn setting_of(fault: &str) -> Setting {
