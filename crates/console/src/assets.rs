@@ -82,10 +82,11 @@ mod tests {
     /// The page's texts are the literals of `t('...')`. The server's are those of `phrase!("...")`.
     #[test]
     fn every_text_has_a_translation_and_none_is_unused() {
-        const SERVER: [&str; 11] = [
+        const SERVER: [&str; 12] = [
             include_str!("../../observe/src/findings/clients.rs"),
             include_str!("../../observe/src/findings/cluster.rs"),
             include_str!("../../observe/src/findings/data.rs"),
+            include_str!("../../observe/src/findings/disk.rs"),
             include_str!("../../observe/src/findings/group.rs"),
             include_str!("../../observe/src/findings/load.rs"),
             include_str!("../../observe/src/findings/memory.rs"),
