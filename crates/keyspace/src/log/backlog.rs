@@ -250,11 +250,16 @@ impl Backlog {
 
     pub(super) fn trim(&mut self) {
         debug_assert!(self.start <= self.end);
-        let kept_from = self.kept_from.filter(|_| !ledger::calls_for(Response::Drop));
-        while self.chunks.len() > 1 {
-            let first = self.chunks[0].len() as u64;
+        let is_tight = ledger::calls_for(Response::Drop);
+        let kept_from = self.kept_from.filter(|_| !is_tight);
+        // Without pins, the log exceeds its limit by up to a chunk at each end.
+        let usual = self.limit.saturating_add(2 * self.chunk_size());
+
+        while let Some(first) = self.chunks.front().map(|chunk| chunk.len() as u64) {
             let next = self.start + first;
-            let is_in_backlog = self.end - next < self.limit as u64;
+            // A large record leaves only as a whole, so its tail would keep all of it.
+            let is_spare = is_tight && self.end - self.start > usual as u64;
+            let is_in_backlog = self.end - next < self.limit as u64 && !is_spare;
             if is_in_backlog || self.pins.values().chain(&kept_from).any(|pin| next > *pin) {
                 break;
             }
@@ -263,8 +268,7 @@ impl Backlog {
             let gone = self.replica_only.partition_point(|range| range.end <= next);
             self.replica_only.drain(..gone);
         }
-        // Without pins, the log exceeds its limit by up to a chunk at each end. The memory beyond
-        // that is held for readers, and must not cause evictions.
-        self.pinned.set(self.held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
+        // The memory beyond the usual size is held for readers, and must not cause evictions.
+        self.pinned.set(self.held.saturating_sub(usual));
     }
 }

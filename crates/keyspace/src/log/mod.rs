@@ -314,6 +314,11 @@ impl ReplicationLog {
         backlog.trim();
     }
 
+    /// Drops what the log only keeps in case, if the ledger calls for that. An idle log has no append that would.
+    pub fn trim(&self) {
+        self.state().backlog.trim();
+    }
+
     /// Pins `offset` for a reader if it is within the backlog; otherwise returns false.
     pub fn pin_if_held(&self, reader: u64, offset: u64) -> bool {
         let backlog = &mut self.drained().backlog;

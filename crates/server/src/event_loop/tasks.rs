@@ -5,7 +5,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ochre_base::clock::Ticks;
-use ochre_base::{ledger, memory};
+use ochre_base::ledger::{self, Response};
+use ochre_base::memory;
 use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::cluster;
 use ochre_engine::engine::Engine;
@@ -179,8 +180,11 @@ fn close_lingering(event_loop: &mut EventLoop) {
     event_loop.poll_lingering();
 }
 
-fn measure_memory(_: &mut Step<'_>) {
+fn measure_memory(step: &mut Step<'_>) {
     ledger::measure();
+    if ledger::calls_for(Response::Drop) {
+        step.engine.log.trim();
+    }
 }
 
 /// Every loop keeps resident memory near `maxmemory`, and the first one runs the passes. See [`super::defrag`].

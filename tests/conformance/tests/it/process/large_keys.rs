@@ -113,6 +113,21 @@ fn a_full_cache_loads_the_large_values_of_its_own_aof() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_large_write_that_is_in_the_aof_leaves_its_room_to_the_next() {
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let server =
+        container(CONTAINER, &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    let client = &mut server.client();
+    for name in ["one", "two"] {
+        assert_eq!(client.cmd(&["SET", name, &"v".repeat(19 << 20)]).error(), None, "{name}");
+    }
+    assert_peak_below(&server, CONTAINER);
+}
+
+#[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn migrate_copies_a_value_once_and_keeps_one_that_it_cannot_copy() {
     if !tier::has_from_linux("the size of anonymous memory") {
