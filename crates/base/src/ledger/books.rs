@@ -14,7 +14,8 @@
 //!
 //! **Claims** are requests that wait before their command has begun. They lower the level to which keys
 //! are evicted. Evicted keys return their pages only after a defragmentation, so all claims share one
-//! round of eviction, and the next one begins only after a whole pass, or after [`ROUND`].
+//! round of eviction, and the next one begins only after a whole pass, or after [`ROUND`]. A queue that
+//! grows makes one claim after another, so a claim first counts on the pages that the last one has left behind.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use super::ladder::Balance;
 /// The longest wait without progress.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 /// The time within which freed pages have left the process. A purge skips those that another thread is purging.
-const SETTLING: Duration = Duration::from_millis(100);
+pub(super) const SETTLING: Duration = Duration::from_millis(100);
 /// The longest time that a round of eviction gets to take effect.
 const ROUND: Duration = Duration::from_secs(2);
 /// Steps that a round evicts beyond the lack, because a few scattered keys free no page.
@@ -76,6 +77,8 @@ pub(super) struct Books {
     /// Number of claims that wait.
     claims: usize,
     round: Option<Round>,
+    /// The round of the last claim that has ended.
+    last_round: Option<Round>,
     /// The writes that have waited in vain, each with the bytes that it lacks.
     overdue: Vec<(Id, usize)>,
 }
@@ -112,6 +115,17 @@ struct Round {
     /// The bytes of the data at the beginning, and those to which eviction lowers it.
     from: usize,
     to: usize,
+    /// The overhead before any key was evicted whose pages are still to come back.
+    usual_overhead: usize,
+    /// The bytes of those pages at the beginning.
+    owed: usize,
+}
+
+impl Round {
+    /// Whether the eviction has had the time to take effect.
+    fn has_ended(&self, now: Duration) -> bool {
+        self.passes >= 2 || now >= self.began + ROUND
+    }
 }
 
 impl Books {
@@ -297,7 +311,9 @@ impl Books {
     /// Ends a claim.
     pub(super) fn release(&mut self, id: Id) {
         self.claims -= 1;
-        self.round.take_if(|_| self.claims == 0);
+        if let Some(round) = self.round.take_if(|_| self.claims == 0) {
+            self.last_round = Some(round);
+        }
         self.set_overdue(id, 0);
     }
 
@@ -312,16 +328,27 @@ impl Books {
         let left = balance.free + (balance.buffers + balance.promised) as i64;
         // If an eviction has given no page back, as under `ulimit -v`, a further one would only empty the cache.
         self.round.take_if(|round| {
-            (round.passes >= 2 || now >= round.began + ROUND)
-                && (round.to == usize::MAX || left > round.left)
+            round.has_ended(now) && (round.to == usize::MAX || round.owed > 0 || left > round.left)
         });
-        let new =
-            Round { began: now, first_began, passes: 0, left, from: balance.data, to: usize::MAX };
+
+        let last = self.last_round.take().filter(|last| !last.has_ended(now));
+        let usual_overhead = last.map_or(usize::MAX, |it| it.usual_overhead).min(balance.overhead);
+        let new = Round {
+            began: now,
+            first_began,
+            passes: 0,
+            left,
+            from: balance.data,
+            to: usize::MAX,
+            usual_overhead,
+            owed: balance.overhead - usual_overhead,
+        };
         let round = self.round.get_or_insert(new);
 
         // The log for a silent replica is dropped meanwhile. One that still answers comes after the keys.
         let droppable = if now < first_began + ROUND { balance.droppable } else { 0 };
-        if let bytes @ 1.. = lack.saturating_sub(balance.promised + balance.returning + droppable) {
+        let coming = balance.promised + balance.returning + droppable + round.owed;
+        if let bytes @ 1.. = lack.saturating_sub(coming) {
             round.to = round.to.min(round.from.saturating_sub(bytes + ROUND_STEPS * balance.step));
         }
     }
@@ -499,6 +526,26 @@ mod tests {
         assert_eq!(books.overdue(), 100);
         assert_eq!(books.decide(loan, write, &free(100), 61 * PATIENCE), EXHAUSTED);
         assert_eq!(books.overdue(), 0);
+    }
+
+    #[test]
+    fn a_claim_counts_on_the_pages_of_the_last_eviction_until_a_pass_has_not_freed_them() {
+        let mut books = Books::default();
+        let of = |data| Balance { step: 1, data, overhead: 550 - data, ..free(0) };
+        let first = books.claim();
+        books.evict_for(12, &of(500), START);
+        assert_eq!(books.data_max(), 480);
+        books.release(first);
+
+        books.claim();
+        books.evict_for(12, &of(480), START);
+        assert_eq!(books.data_max(), usize::MAX);
+        books.evict_for(22, &of(480), START);
+        assert_eq!(books.data_max(), 470);
+
+        (0..2).for_each(|_| books.note_pass(470, 1));
+        books.evict_for(22, &of(470), START);
+        assert_eq!(books.data_max(), 440);
     }
 
     #[test]
