@@ -3,16 +3,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
-use std::time::Duration;
 
 use ochre_os::time::monotonic;
 
 use super::books::{Denial, Id, Request, Verdict};
 use super::sheet::{promise, sheet};
-use super::{LEDGER, change_books, measure_for, publish};
-
-/// The time between two measurements of a waiting command. The allocator wakes nobody.
-const POLL_INTERVAL: Duration = Duration::from_millis(4);
+use super::{LEDGER, POLL_INTERVAL, change_books, measure_for, publish};
 
 /// Whether running commands compete for memory, so that no further slow command should start.
 #[inline]

@@ -34,7 +34,7 @@ use ochre_os::sync::{Condvar, Mutex};
 use ochre_os::time::monotonic;
 
 pub use self::books::PATIENCE;
-use self::books::{Books, Id};
+use self::books::{Books, Id, SETTLING};
 pub(crate) use self::books::{Denial, Request};
 use self::holder::{Counts, Holder, Priority, ROWS, Row};
 use self::ladder::{Balance, CRITICAL_STEPS, EXHAUSTED_STEPS};
@@ -50,6 +50,8 @@ use crate::memory;
 const SMALL: usize = 64 << 10;
 /// The time for which a thorough measurement stands for the next one. Thousands of clients may be retrying.
 const MEASUREMENT_AGE: Duration = Duration::from_millis(2);
+/// The time between two measurements of a thread that waits. The allocator wakes nobody.
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// The bytes that a load leaves for its other threads, and for the pages of its file.
 const LOAD_MARGIN: usize = 2 << 20;
 
@@ -305,13 +307,23 @@ pub fn take_for_load(bytes: usize) -> Result<Room, Lack> {
 
 #[cold]
 fn take_last(bytes: usize) -> Result<Room, Lack> {
-    // A refusal ends the load, so it must not rest on an old measurement.
-    if bytes > step() + LOAD_MARGIN || sheet().balance().lack(bytes, EXHAUSTED_STEPS) > 0 {
-        measure_for(bytes, EXHAUSTED_STEPS);
-        return take_measured(bytes, EXHAUSTED_STEPS)
-            .or_else(|lack| if has_swap() { Ok(Room::UNRECORDED) } else { Err(lack) });
+    if bytes <= step() + LOAD_MARGIN && sheet().balance().lack(bytes, EXHAUSTED_STEPS) == 0 {
+        return Ok(Room::UNRECORDED);
     }
-    Ok(Room::UNRECORDED)
+
+    // A refusal ends the load, so it must rest neither on an old measurement nor on freed pages.
+    let mut waited = Duration::ZERO;
+    loop {
+        let overhead = measure_for(bytes, EXHAUSTED_STEPS).overhead;
+        match take_measured(bytes, EXHAUSTED_STEPS) {
+            Err(_) if has_swap() => return Ok(Room::UNRECORDED),
+            Err(lack) if lack.bytes <= overhead && waited < SETTLING => {
+                ochre_os::thread::sleep(POLL_INTERVAL);
+                waited += POLL_INTERVAL;
+            }
+            taken => return taken,
+        }
+    }
 }
 
 /// Whether the kernel may let the process go on beyond its limit. A write that has been stored is then not refused.
