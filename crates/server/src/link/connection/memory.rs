@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use ochre_base::ledger;
 use ochre_engine::request::apply::Applier;
 use ochre_engine::request::room;
 use ochre_os::thread;
@@ -25,10 +26,11 @@ impl PrimaryConnection<'_> {
         }
 
         // The buffered writes need about their own size as data, so dropping them alone makes no room.
+        // Nor does the little that the link's other buffers free: a snapshot would then replace the data in vain.
         let has_stopped =
             self.awaits_memory && self.context.engine.primary_link.view().lacks_memory;
         let buffered = self.buffer.as_ref().map_or(0, StreamBuffer::bytes) as usize;
-        (has_stopped && buffered > 0).then_some(2 * buffered)
+        (has_stopped && buffered > 0).then(|| 2 * buffered + ledger::size() / 8)
     }
 
     /// Grows the input for a command of `wanted` bytes. Returns false if there is no room yet.
