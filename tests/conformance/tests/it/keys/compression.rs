@@ -2,7 +2,7 @@
 
 use ochre_testkit::generator::{self, Command, Connection, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Program, Server, TempDir, Value, line, time};
+use ochre_testkit::{Client, Program, Server, TempDir, Value, line, tier, time};
 
 use crate::replication::replica::ochre;
 use crate::{PrintSeed, seed};
@@ -153,6 +153,9 @@ fn data_that_fits_only_compressed_restarts_and_reaches_a_replica() {
     const KEYS: usize = 30_000;
     /// `maxmemory`, a fifth of it, and 20 MB.
     const CONTAINER: u64 = (20 + 4 + 20) << 20;
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
 
     let dir = TempDir::new("compressed");
     let source = dir.server(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
