@@ -138,7 +138,7 @@ fn count_now(delta: i64) {
 
 /// Whether a simulated thread does the work of the kernel, whose memory is not its process's.
 #[inline(always)]
-fn is_outside_process() -> bool {
+pub(crate) fn is_outside_process() -> bool {
     ochre_os::simulation::is_on() && charged_process().is_none()
 }
 
@@ -189,7 +189,9 @@ pub fn largest_growth() -> usize {
 /// Sets [`largest_growth`].
 #[inline]
 pub fn set_largest_growth(bytes: usize) {
-    LARGEST_GROWTH.store(bytes);
+    if !is_outside_process() {
+        LARGEST_GROWTH.store(bytes);
+    }
 }
 
 /// A span of one thread's work, such as a command. Its net allocation is counted when it is dropped.

@@ -97,6 +97,10 @@ pub(super) fn sheet() -> &'static Sheet {
 /// to reuse those pages, and no task could purge them in time. So each thread looks after each step.
 #[inline]
 pub fn note_growth(bytes: usize) {
+    // The simulated kernel's allocations depend on addresses, so they must not move a thread's next look.
+    if memory::is_outside_process() {
+        return;
+    }
     match UNTIL_LOOK.load().checked_sub(bytes) {
         Some(left) => UNTIL_LOOK.store(left),
         None => look(bytes),
@@ -106,10 +110,6 @@ pub fn note_growth(bytes: usize) {
 #[cold]
 #[inline(never)]
 fn look(bytes: usize) {
-    // The simulated kernel allocates for no process.
-    if ochre_os::simulation::is_on() && charged_process().is_none() {
-        return;
-    }
     // A measurement allocates too.
     UNTIL_LOOK.store(usize::MAX);
     crate::token::audit();
