@@ -90,8 +90,9 @@ impl Manager {
         let (over, is_over) = channel();
         let manager = self.clone();
         let state = format!("STATUS={what}\nEXTEND_TIMEOUT_USEC={EXTEND_US}\n");
+        // The thread may start so late that its first message would follow the caller's next one.
+        self.send_state(&state);
         let spawned = thread::spawn("supervise", move || {
-            manager.send_state(&state);
             while is_over.recv_timeout(EXTEND_EVERY) == Err(RecvTimeoutError::Timeout) {
                 manager.send_state(&state);
             }
