@@ -159,7 +159,12 @@ fn a_transaction_shows_its_commands_and_its_loss() {
     terminal.enter("incr a").answers(&["QUEUED"]);
     terminal.enter("exec").answers(&["1) incr a", "   (integer) 1"]);
     terminal.enter("multi").answers(&["(TX)>"]);
-    terminal.server.client().line("CLIENT KILL TYPE normal");
+    // The screen may still have shown the prompt of the first transaction.
+    let killer = &mut terminal.server.client();
+    ochre_testkit::raw::wait_until("MULTI has run", || {
+        killer.shown("CLIENT LIST").contains("multi=0")
+    });
+    killer.line("CLIENT KILL TYPE normal");
     terminal.shows(&["transaction discarded: connection lost"]);
     terminal.enter("incr a").answers(&["was not sent"]);
     terminal.enter("incr a").answers(&["DISCARD ends it"]);
