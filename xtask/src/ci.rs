@@ -84,6 +84,7 @@ pub(crate) fn runs_ignored_tests(step: &str) -> bool {
     let special = [
         "applications",
         "bad-day",
+        "cold-limit",
         "buckets",
         "group-applications",
         "java-go",
@@ -109,6 +110,7 @@ const SECOND_TIER: &[Stage] = &[
             suite("redis-external", "the tests of Redis 7.0 on one running server"),
             suite("redis-loops", "the same with four event loops"),
             suite("redis-relay", "the same through the primary-port of a replica"),
+            suite("redis-cold", "the same with every value cold after every command"),
             suite("redis-drop-in", "the tests that start their own servers"),
             suite("redis-sentinel", "the tests of Sentinel"),
             suite("redis-cluster", "the tests of the cluster"),
@@ -121,6 +123,7 @@ const SECOND_TIER: &[Stage] = &[
             suite("valkey-external", "the tests of Valkey 9.1 on one running server"),
             suite("valkey-loops", "the same with four event loops"),
             suite("valkey-relay", "the same through the primary-port of a replica"),
+            suite("valkey-cold", "the same with every value cold after every command"),
             suite("valkey-drop-in", "the tests that start their own servers"),
             suite("valkey-sentinel", "the tests of Sentinel"),
             suite("valkey-cluster", "the tests of the cluster"),
@@ -133,6 +136,11 @@ const SECOND_TIER: &[Stage] = &[
             step("applications", "Ruby, PHP and Python applications across a switch", |tally| {
                 clients("applications", tally)
             }),
+            step(
+                "cold-applications",
+                "Sidekiq and BullMQ with every value cold",
+                cold_applications,
+            ),
             step("java-go", "the Java and Go clients through failovers", |tally| {
                 clients("java-go", tally)
             }),
@@ -173,6 +181,7 @@ const SECOND_TIER: &[Stage] = &[
                 clients("group-applications", tally)
             }),
             step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
+            step("cold-limit", "ten times maxmemory in control groups; needs root", cold_limit),
             step("twin", "seeded jobs beside Redis 8.8, in control groups; needs root", twin),
         ],
     },
@@ -537,6 +546,7 @@ fn cold(tally: &mut Tally) -> Result<()> {
         // These set the limits themselves, and expect keys to be evicted, compressed or refused.
         "concurrency::order::one_moment::a_transaction_in_a_full_cache",
         "keys::cold::",
+        "keys::cold_types::",
         "keys::compression::",
         "keys::eviction::",
         "keys::import_mode::import_mode_evicts_no_key",
@@ -631,8 +641,17 @@ fn clients(step: &str, tally: &mut Tally) -> Result<()> {
     count_tests(second_tier(&selection)?.args(["--test-threads=1", "--show-output"]), tally)
 }
 
+fn cold_applications(tally: &mut Tally) -> Result<()> {
+    let mut tests = conformance_of(&["applications", "tools"], &["sidekiq_runs", "bullmq_works"])?;
+    count_tests(tests.env("OCHRE_COLD", "always"), tally)
+}
+
 fn bad_day(tally: &mut Tally) -> Result<()> {
     count_tests(&mut conformance_of(&["bad-day"], &[])?, tally)
+}
+
+fn cold_limit(tally: &mut Tally) -> Result<()> {
+    count_tests(conformance_of(&["cold-limit"], &[])?.arg("--test-threads=1"), tally)
 }
 
 /// The server is a release build, because its code and its speed count against Redis' own.
@@ -640,9 +659,13 @@ fn twin(_: &mut Tally) -> Result<()> {
     cargo::run("build --release -p ochre-server --quiet")?;
     cargo::run("build -p ochre-twin -p ochre-workspace-hack --quiet")?;
 
-    let mut test = Command::new(Dev.dir().join("ochre-twin"));
-    test.args(["--from", "0", "--count", "60"]);
-    succeed(test.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server")))
+    // The second range of seeds has `maxdisk`.
+    for [from, count] in [["0", "60"], ["1000000", "12"]] {
+        let mut test = Command::new(Dev.dir().join("ochre-twin"));
+        test.args(["--from", from, "--count", count]);
+        succeed(test.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server")))?;
+    }
+    Ok(())
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {

@@ -33,6 +33,8 @@ pub enum Stop {
     Budget,
     /// The command needs data that cannot be built within `maxmemory`.
     MaxMemory,
+    /// The command needs a cold value, and the disk does not answer.
+    Disk,
     /// The command's [`Deadline`] has passed.
     Deadline,
     /// The command's client or script was killed, or the client has disconnected.

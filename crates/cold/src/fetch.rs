@@ -190,9 +190,8 @@ impl ColdStore {
     fn fail(&self, request: Arc<Request>) {
         let count = request.stubs.len();
         if request.end(vec![Err(ReadError::TimedOut); count]) {
-            let mut state = self.state.lock();
-            state.figures.read_errors += count as u64;
-            state.news = Some("A read of the file of maxdisk has taken more than 5 seconds".into());
+            let news = "A read of the file of maxdisk has taken more than 5 seconds";
+            self.state.lock().note_failed_reads(count, news.into());
         }
     }
 }

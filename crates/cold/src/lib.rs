@@ -23,6 +23,7 @@ mod fetch;
 mod read;
 mod record;
 mod regions;
+mod scan;
 mod store;
 pub mod testing;
 #[cfg(test)]
@@ -32,5 +33,6 @@ mod write;
 pub use compact::Index;
 pub use fetch::{Fetch, ReadError};
 pub use record::Stub;
+pub use scan::{Record, Scan};
 pub use store::{ColdStore, Device, Figures, Hold, PATIENCE};
 pub use write::Refusal;

@@ -37,7 +37,8 @@ impl ColdStore {
         let mut blocks = Blocks::default();
         let mut state = self.state.lock();
         while !state.is_closed {
-            let (mut jobs, mut records) = (Vec::new(), 0);
+            let mut jobs = Vec::new();
+            let mut records = 0;
             while let Some(job) =
                 state.fetches.queue.pop_front_if(|_| records < depth.min(BATCH_MAX))
             {
@@ -86,16 +87,16 @@ impl ColdStore {
         let mut state = self.state.lock();
         // A region that was freed meanwhile has other bytes by right.
         if let Some(offset) = state.regions.offset_of(stub.address) {
-            state.figures.read_errors += 1;
-            state.news =
-                Some(format!("Cannot read the file of maxdisk at offset {offset}: {error}"));
+            let news = format!("Cannot read the file of maxdisk at offset {offset}: {error}");
+            state.note_failed_reads(1, news);
         }
     }
 
     fn read_all(&self, mut reads: Vec<&mut Read<'_>>, blocks: &mut Blocks) {
         let mut rest = &mut reads[..];
         while let Some(first) = rest.first() {
-            let (mut count, mut bytes) = (1, first.block_bytes());
+            let mut count = 1;
+            let mut bytes = first.block_bytes();
             while let Some(next) = rest.get(count)
                 && count < BATCH_MAX
                 && bytes + next.block_bytes() <= BATCH_BYTES
@@ -117,7 +118,8 @@ impl ColdStore {
             blocks.split_off_mut(..read.block_bytes()).expect("the blocks suffice for the batch")
         }));
 
-        let (mut from_disk, mut results) = (Vec::new(), Vec::new());
+        let mut from_disk = Vec::new();
+        let mut results = Vec::new();
         let state = self.state.lock();
         for (read, place) in batch.iter_mut().zip(&mut places) {
             let start = start_of(read.stub);

@@ -11,8 +11,8 @@ const BYTES_MIN: u64 = 16 << 10;
 const BYTES_MAX: u64 = 128 << 20;
 /// The least number of regions in a file.
 const COUNT_MIN: u64 = 64;
-/// The share of the file that live records may fill, in percent. At that level compaction writes each byte 2.3
-/// times, and at 90 % six times.
+/// The share of the file that live records may fill, in percent. The fuller the regions are, the more often
+/// compaction writes each byte.
 const LIVE_MAX: u64 = 75;
 /// The free places that a spill leaves to compaction.
 const RESERVE: usize = 2;
@@ -24,6 +24,15 @@ const FIRST_ADDRESS: u64 = 1 << 40;
 const REST_MIN: Duration = Duration::from_millis(100);
 const REST_MAX: Duration = Duration::from_secs(60);
 
+/// The owner of a reference to a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Referrer {
+    /// A stub, or a value on its way to one.
+    Data,
+    /// A snapshot. It keeps the region, but causes no eviction and no refusal while the file has room.
+    Snapshot,
+}
+
 #[derive(Debug)]
 pub(crate) struct Regions {
     /// The size of a region.
@@ -34,7 +43,7 @@ pub(crate) struct Regions {
     used: BTreeMap<u64, Region>,
     /// The number of the next region. The one before it is the newest.
     next: u64,
-    /// The bytes of all records that something refers to. One that a stub and a hold refer to counts twice.
+    /// The bytes of all records that something other than a snapshot refers to.
     pub(crate) live: u64,
 }
 
@@ -91,6 +100,13 @@ impl Regions {
         self.used.iter().map(|(number, region)| (number * self.bytes, region.live))
     }
 
+    /// The addresses of the regions that have live records, and take no further ones.
+    pub(crate) fn written(&self) -> impl Iterator<Item = std::ops::Range<u64>> {
+        let closed = self.used.range(..self.next - 1);
+        let written = closed.filter(|(_, region)| region.unwritten == 0);
+        written.map(|(number, region)| number * self.bytes..number * self.bytes + region.end)
+    }
+
     /// Whether the places that are left are those for compaction.
     pub(crate) fn is_at_reserve(&self) -> bool {
         self.free.len() < RESERVE
@@ -107,7 +123,8 @@ impl Regions {
             self.free_if_unused(newest);
         }
 
-        let (size, start) = (self.bytes, (self.next - 1) * self.bytes);
+        let size = self.bytes;
+        let start = (self.next - 1) * size;
         let region = self.at(start);
         region.unwritten += 1;
         Some((start + region.end, size - region.end))
@@ -127,19 +144,19 @@ impl Regions {
     /// Counts a new record, with its first reference.
     pub(crate) fn add(&mut self, address: u64, bytes: u64) {
         self.at(address).recorded += bytes;
-        self.retain(address, bytes);
+        self.retain(address, bytes, Referrer::Data);
     }
 
     /// Counts a further reference to a record.
-    pub(crate) fn retain(&mut self, address: u64, bytes: u64) {
+    pub(crate) fn retain(&mut self, address: u64, bytes: u64, by: Referrer) {
         self.at(address).live += bytes;
-        self.live += bytes;
+        self.live += if by == Referrer::Data { bytes } else { 0 };
     }
 
     /// Ends a reference to a record. Returns whether that has freed its region.
-    pub(crate) fn release(&mut self, address: u64, bytes: u64) -> bool {
+    pub(crate) fn release(&mut self, address: u64, bytes: u64, by: Referrer) -> bool {
         self.at(address).live -= bytes;
-        self.live -= bytes;
+        self.live -= if by == Referrer::Data { bytes } else { 0 };
         self.free_if_unused(address / self.bytes)
     }
 

@@ -8,16 +8,19 @@ use std::time::Duration;
 
 use ochre_base::{ledger, plant};
 use ochre_os::sync::{Condvar, Mutex};
+use ochre_os::time::monotonic;
 
 use crate::blocks::BLOCK;
 use crate::clock::RunningTime;
 use crate::fetch::Fetches;
 use crate::record::{Seal, Stub};
-use crate::regions::Regions;
-use crate::write::Buffers;
+use crate::regions::{Referrer, Regions};
+use crate::write::{Buffers, Refusal};
 
 /// The running time after which a read, or a wait for a write buffer, has failed.
 pub const PATIENCE: Duration = Duration::from_secs(5);
+/// The time for which a failed read counts against a leader.
+const AILING: Duration = Duration::from_secs(60);
 /// The largest size of an ordinary read or write, in bytes. A longer record goes alone.
 const TRANSFER_MAX: usize = 1 << 20;
 
@@ -57,6 +60,7 @@ pub(crate) struct State {
     pub(crate) clock: RunningTime,
     /// The last failure that the operator has not been told of.
     pub(crate) news: Option<String>,
+    read_failed_at: Option<Duration>,
     pub(crate) is_closed: bool,
 }
 
@@ -65,7 +69,7 @@ pub(crate) struct State {
 pub struct Figures {
     /// Number of stubs.
     pub keys: u64,
-    /// The records that something refers to.
+    /// The records that stubs refer to.
     pub live_bytes: u64,
     /// The limit of [`Figures::live_bytes`].
     pub live_max: u64,
@@ -104,6 +108,7 @@ impl ColdStore {
             figures: Figures::default(),
             clock: RunningTime::default(),
             news: None,
+            read_failed_at: None,
             is_closed: false,
         };
         Ok(Arc::new(Self {
@@ -159,26 +164,35 @@ impl ColdStore {
     pub fn add_stub(&self, stub: Stub) {
         let mut state = self.state.lock();
         state.figures.keys += 1;
-        state.regions.retain(stub.address, stub.record_bytes() as u64);
+        state.retain(stub, Referrer::Data);
     }
 
     /// Takes a stub that has left a database out of the counts.
     pub fn remove_stub(&self, stub: Stub) {
         let mut state = self.state.lock();
         state.figures.keys -= 1;
-        state.release(stub);
+        state.release(stub, Referrer::Data);
     }
 
     /// Keeps the record of a stub that is in a database, also after the stub has gone.
     pub fn hold(self: &Arc<Self>, stub: Stub) -> Hold {
-        self.state.lock().regions.retain(stub.address, stub.record_bytes() as u64);
-        Hold { store: Arc::clone(self), stub, is_counted: true }
+        self.state.lock().retain(stub, Referrer::Data);
+        Hold { store: Arc::clone(self), stub, by: Referrer::Data }
     }
 
     /// Like [`ColdStore::hold`], for a snapshot.
     pub fn hold_captured(self: &Arc<Self>, stub: Stub) -> Hold {
-        plant!(UncountedCapture, return Hold { store: Arc::clone(self), stub, is_counted: false });
-        self.hold(stub)
+        self.state.lock().retain(stub, Referrer::Snapshot);
+        Hold { store: Arc::clone(self), stub, by: Referrer::Snapshot }
+    }
+
+    /// The reason why another node should lead a group, if the disk has lately failed.
+    pub fn ailment(&self) -> Option<&'static str> {
+        if self.check_room() == Err(Refusal::Failing) {
+            return Some("its file of maxdisk cannot be written");
+        }
+        let failed_at = self.state.lock().read_failed_at?;
+        (monotonic() < failed_at + AILING).then_some("its file of maxdisk cannot be read")
     }
 
     /// Compares the regions' counts with all stubs. Returns the bytes that only something else refers to, or `None`
@@ -195,8 +209,31 @@ impl ColdStore {
 }
 
 impl State {
-    fn release(&mut self, stub: Stub) {
-        if self.regions.release(stub.address, stub.record_bytes() as u64) {
+    /// Counts values that could not be read, and tells the operator why.
+    pub(crate) fn note_failed_reads(&mut self, count: usize, news: String) {
+        self.figures.read_errors += count as u64;
+        self.news = Some(news);
+        self.read_failed_at = Some(monotonic());
+    }
+
+    fn retain(&mut self, stub: Stub, by: Referrer) {
+        plant!(
+            UncountedCapture,
+            if by == Referrer::Snapshot {
+                return;
+            }
+        );
+        self.regions.retain(stub.address, stub.record_bytes() as u64, by);
+    }
+
+    fn release(&mut self, stub: Stub, by: Referrer) {
+        plant!(
+            UncountedCapture,
+            if by == Referrer::Snapshot {
+                return;
+            }
+        );
+        if self.regions.release(stub.address, stub.record_bytes() as u64, by) {
             self.buffers.note_progress();
         }
     }
@@ -207,8 +244,7 @@ impl State {
 pub struct Hold {
     pub(crate) store: Arc<ColdStore>,
     pub(crate) stub: Stub,
-    /// False only under a planted fault.
-    pub(crate) is_counted: bool,
+    pub(crate) by: Referrer,
 }
 
 impl Hold {
@@ -230,8 +266,6 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if self.is_counted {
-            self.store.state.lock().release(self.stub);
-        }
+        self.store.state.lock().release(self.stub, self.by);
     }
 }

@@ -67,7 +67,8 @@ impl TestStore {
     pub fn start(bytes: usize) -> io::Result<Self> {
         let device = Arc::new(MemoryDevice { bytes: vec![0; bytes].into(), ..Default::default() });
         let store = ColdStore::new(Arc::clone(&device) as _, bytes as u64)?;
-        let (writer, reader) = (Arc::clone(&store), Arc::clone(&store));
+        let writer = Arc::clone(&store);
+        let reader = Arc::clone(&store);
         thread::spawn("cold-write", move || writer.write())?;
         thread::spawn("cold-read", move || reader.serve_reads(usize::MAX))?;
         Ok(Self { store, device })

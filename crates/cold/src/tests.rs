@@ -33,7 +33,8 @@ impl Index for Keys {
 impl Keys {
     fn compacted_in(store: &Arc<ColdStore>) -> Arc<Self> {
         let keys = Arc::new(Self::default());
-        let (store, index) = (Arc::clone(store), Arc::clone(&keys));
+        let store = Arc::clone(store);
+        let index = Arc::clone(&keys);
         thread::spawn("cold-compact", move || store.compact(&*index)).unwrap();
         keys
     }
@@ -74,7 +75,8 @@ fn overwrites_of_ten_times_the_file_lose_no_value_and_leak_no_place() {
     for (seed, (bytes, len_max)) in [(MB, 600), (MB, 2048), (4 * MB, 8192)].into_iter().enumerate()
     {
         let TestStore { store, .. } = &TestStore::start(bytes).unwrap();
-        let (keys, rng) = (Keys::compacted_in(store), &mut Rng::new(seed as u64));
+        let keys = Keys::compacted_in(store);
+        let rng = &mut Rng::new(seed as u64);
         let count = (bytes / len_max) as u64;
         let mut model = HashMap::new();
 
@@ -139,12 +141,14 @@ fn a_damaged_or_misplaced_record_fails_and_the_file_shows_no_value() {
         bytes.copy_within(3072..4096, 2048);
     }
 
+    assert_eq!(store.ailment(), None);
     let lengths = [0, 1, 2, 3].map(|key| keys.get(store, key).map(|it| it.len()));
     assert_eq!(
         lengths,
         [Err(ReadError::Damaged), Err(ReadError::Damaged), Err(ReadError::Damaged), Ok(995)]
     );
     assert_eq!(store.figures().read_errors, 3);
+    assert_eq!(store.ailment(), Some("its file of maxdisk cannot be read"));
     assert!(store.take_news().unwrap().ends_with("offset 2048: the record is damaged"));
 }
 
@@ -156,6 +160,7 @@ fn a_buffer_that_cannot_be_written_answers_reads_and_is_written_later() {
     let set = |key| keys.set(store, key, &value(key, 0, 1000));
     let refused = (0..).find(|key| set(*key).is_err()).unwrap();
     assert_eq!(set(refused), Err(Refusal::Failing));
+    assert_eq!(store.ailment(), Some("its file of maxdisk cannot be written"));
     assert_eq!(keys.get(store, 0).unwrap(), value(0, 0, 1000));
 
     device.fails_writes.store(false, SeqCst);
@@ -176,6 +181,19 @@ fn a_record_with_two_references_leaves_no_dead_bytes() {
     let bytes = first.stub().record_bytes() as u64;
     drop((first, second));
     assert_eq!(store.figures().dead_bytes, bytes);
+}
+
+#[test]
+fn a_snapshot_keeps_a_record_but_does_not_fill_the_file() {
+    let TestStore { store, .. } = &TestStore::start(MB).unwrap();
+    let data = store.append(1, 7, &value(1, 0, 500)).unwrap();
+    let live = store.figures().live_bytes;
+    let captured = store.hold_captured(data.stub());
+    assert_eq!(store.figures().live_bytes, live);
+
+    drop(data);
+    assert_eq!((store.figures().live_bytes, store.figures().dead_bytes), (0, 0));
+    assert_eq!(read(store, captured.stub()), Ok(value(1, 0, 500)));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use ochre_os::time::monotonic;
 
 use crate::blocks::{BLOCK, Blocks};
 use crate::record::{Stub, record_bytes};
+use crate::regions::Referrer;
 use crate::store::{ColdStore, Hold, PATIENCE, State};
 
 /// Number of ordinary write buffers that may wait for the disk.
@@ -152,7 +153,7 @@ impl ColdStore {
         if bytes >= self.transfer {
             self.close_buffer(state);
         }
-        Ok(Hold { store: Arc::clone(self), stub, is_counted: true })
+        Ok(Hold { store: Arc::clone(self), stub, by: Referrer::Data })
     }
 
     fn close_buffer(&self, state: &mut State) {

@@ -10,13 +10,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ochre_base::ledger::{self, Fill};
 use ochre_base::token;
-use ochre_keyspace::cold::{ColdStore, Fetch, Hold, ReadError, Stub};
+use ochre_keyspace::cold::{ColdStore, Fetch, Hold, ReadError, Stub, form};
 use ochre_keyspace::db::Key;
+use ochre_types::value::Type;
 
 use crate::data::{Class, Data};
 use crate::keys::each_key;
 use crate::outcome::{OVER_BUDGET, ReplyError, Result};
 use crate::spec::{CommandSpec, KeyFlags};
+
+/// The bytes of a collection that DEBUG COLD ALWAYS spills for each command. A larger one is spilled by chance, or
+/// building it would take quadratic time.
+const FORCED_BYTES: u64 = 16 << 10;
 
 impl From<ReadError> for ReplyError {
     fn from(error: ReadError) -> Self {
@@ -44,6 +49,8 @@ pub struct Borrowed<'k> {
     key: Key<'k>,
     hold: Hold,
     value: Arc<Vec<u8>>,
+    /// The count of changes before the handler.
+    dirty: u64,
 }
 
 impl<'a> Data<'a> {
@@ -76,9 +83,16 @@ impl<'a> Data<'a> {
 
     fn spill_if_possible(&mut self, key: Key<'_>) {
         let store = self.store();
-        let db = self.db_mut(key);
-        if let Some(slot) = db.find(key) {
-            let _stays_hot_if_refused = db.spill(slot, store, store.value_max());
+        let Some(slot) = self.db_of(key).find(key) else { return };
+        let db = self.db_of(key);
+        let bytes = if db.type_of(&db.entry(slot)) == Type::String {
+            0
+        } else {
+            db.quick_bytes(&db.entry(slot))
+        };
+        if self.work.rng.below(bytes as u64 + 1) <= FORCED_BYTES {
+            let spill = || self.db_mut(key).spill(slot, store, store.value_max());
+            let _stays_hot_if_refused = token::with_separate_budget(spill);
         }
     }
 
@@ -139,6 +153,7 @@ impl<'a> Data<'a> {
         let stubs = keys.iter().filter_map(|key| self.db_of(*key).stub_of(*key));
         token::reserve(stubs.map(thawed_bytes).sum())?;
 
+        let dirty = self.work.counts.dirty;
         let mut borrowed = Vec::new();
         for &key in keys {
             // A command may name a key twice.
@@ -150,7 +165,7 @@ impl<'a> Data<'a> {
             let db = self.db_mut(key);
             let hold = (!stays).then(|| db.hold(stub));
             db.thaw(slot, stub, &value);
-            borrowed.extend(hold.map(|hold| Borrowed { key, hold, value }));
+            borrowed.extend(hold.map(|hold| Borrowed { key, hold, value, dirty }));
             if stays && self.env.shards.compression.is_on() {
                 self.count_write(key, None);
             }
@@ -162,24 +177,26 @@ impl<'a> Data<'a> {
     fn deserves_memory(&self, access: u32, stub: Stub) -> bool {
         let shards = self.env.shards;
         let maxmemory = usize::try_from(self.env.settings.maxmemory).unwrap_or(usize::MAX);
-        !shards.cold.spills_always.load(Relaxed)
-            && ((shards.outranks_victims(self.env.clock, access)
-                && self.store().check_room().is_ok())
-                || ledger::fill(maxmemory, stub.length()) == Fill::Roomy)
+        if shards.cold.spills_always.load(Relaxed) {
+            return form::thawed_bytes(stub) as u64 > FORCED_BYTES;
+        }
+        (shards.outranks_victims(self.env.clock, access) && self.store().check_room().is_ok())
+            || ledger::fill(maxmemory, stub.length().max(form::thawed_bytes(stub))) == Fill::Roomy
     }
 
     fn give_back(&mut self, borrowed: Vec<Borrowed<'_>>) {
-        for Borrowed { key, hold, value } in borrowed {
+        for Borrowed { key, hold, value, dirty } in borrowed {
+            let has_changed = self.work.counts.dirty != dirty;
             let db = self.db_mut(key);
             if let Some(slot) = db.find(key) {
-                db.refreeze(slot, &hold, &value);
+                db.refreeze(slot, &hold, &value, has_changed);
             }
         }
     }
 }
 
-/// The memory that putting a value into its entry takes. A long one shares the allocation of its fetch.
+/// The memory that putting a value into its entry takes.
 fn thawed_bytes(stub: Stub) -> usize {
     const OVERHEAD: usize = 2 * size_of::<Borrowed<'_>>();
-    stub.length().min(ochre_keyspace::db::INLINE_STRING_MAX) + OVERHEAD
+    form::thawed_bytes(stub) + OVERHEAD
 }

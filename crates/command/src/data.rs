@@ -412,7 +412,7 @@ impl<'a> Data<'a> {
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
         let dictionary = match db.entry(entry_ref).kind {
-            // Only a key that the command does not name can be cold, and only a string.
+            // Only a key that the command does not name can be cold, and a time series is expected there.
             Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Cold => return Err(WRONG_TYPE),
             Kind::Compressed => Some(decompress_hash(db, key, entry_ref)?),
             _ => None,

@@ -175,7 +175,7 @@ impl<'a> Data<'a> {
         self.find(key).map(|entry_ref| self.module_at(key, entry_ref)).transpose()
     }
 
-    /// A key that the command does not name may be cold, and is then no module's.
+    /// A key that the command does not name may be cold. It is then not the time series that is expected there.
     fn module_at<T: ModuleValue>(&self, key: Key<'_>, entry_ref: EntryRef) -> Result<&T> {
         let db = self.db_of(key);
         db.stored(&db.entry(entry_ref)).map_or(Err(WRONG_TYPE), value_as)

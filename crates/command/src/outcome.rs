@@ -50,6 +50,7 @@ impl From<Stop> for ReplyError {
             Stop::MaxMemory => {
                 Self::fixed("OOM the index is incomplete, and cannot grow beyond 'maxmemory'")
             }
+            Stop::Disk => ochre_keyspace::cold::ReadError::TimedOut.into(),
             Stop::Deadline => Self::fixed("Timeout limit was reached"),
             Stop::Abandoned => {
                 Self::fixed("ERR the command was stopped because its caller has gone")

@@ -279,7 +279,8 @@ async function poll(isFull) {
   const isPaused = () => S.findings?.some(it => it.title[1] === 'All commands wait in a pause');
   const pollInfo = async () => isFull && !isPaused() && refreshInfo();
   const steps = [recorder, recorder.then(pollInfo, pollInfo)];
-  const limit = S.info.maxmemory;
+  const limits = () => S.info.maxmemory && `${S.info.maxmemory} ${S.info.maxdisk}`;
+  const before = limits();
   // A stopped process still accepts connections.
   const silence = setTimeout(() => {
     S.isLost = true;
@@ -294,7 +295,7 @@ async function poll(isFull) {
   if (!S.session) return;
   showLost(errors.find(error => !(error instanceof Failure)));
   if (isFull) keepingFocus(header);
-  if (S.screen === 'overview' && limit != null && limit !== S.info.maxmemory) keepingFocus(drawScreen);
+  if (S.screen === 'overview' && before != null && before !== limits()) keepingFocus(drawScreen);
   paint();
 }
 

@@ -240,6 +240,18 @@ async function holders() {
   );
 }
 
+/** How full the memory and the file of `maxdisk` are. */
+async function places() {
+  const rows = [
+    { name: t('Memory'), used: Number(S.info.used_memory), limit: Number(S.info.maxmemory) },
+    { name: t('Disk'), used: Number(S.info.cold_live_bytes), limit: Number(S.info.cold_live_max) },
+  ];
+  return table(
+    [t('Place'), [t('In use'), 'num'], [t('Limit'), 'num'], [t('Share'), 'w']],
+    rows.map(it => [it.name, size(it.used), size(it.limit), bar(Math.min(1, it.used / it.limit))]),
+  );
+}
+
 /** @param {ServerEvent[]} events */
 export const eventTable = events =>
   table(
@@ -280,6 +292,7 @@ export const overview = () => [
       {},
       heading('h2', t('Databases')),
       region(keyspace, 5),
+      ...(Number(S.info.maxdisk) > 0 ? [heading('h2', t('Memory and disk')), region(places, 5)] : []),
       heading('h2', t('Who has the memory')),
       region(holders, 5),
       heading('h2', t('What memory would buy')),

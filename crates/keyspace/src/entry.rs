@@ -17,7 +17,6 @@
 //! parse and write bytes; blocks and tables belong to [`crate::db`].
 
 use ochre_base::clock::{UnixTime, has_expired};
-use ochre_cold::Stub;
 use ochre_types::compression::Compressed;
 use ochre_types::form::Named::{self, Large, Small};
 use ochre_types::value::Type;
@@ -94,11 +93,6 @@ impl Kind {
     #[inline]
     pub fn inside(value: Compressed<'_>) -> Self {
         KINDS[usize::from(value.tag())]
-    }
-
-    /// The kind of the bytes in a stub's record.
-    pub fn of_stub(stub: Stub) -> Self {
-        KINDS[usize::from(stub.tag())]
     }
 
     /// The type of a value that lies in its entry as it is.

@@ -73,6 +73,14 @@ impl<'a> Stored<'a> {
         }
     }
 
+    /// The number of elements of a list, set, sorted set or hash that is [`Stored::readable`].
+    pub fn elements(self) -> Option<usize> {
+        let set = || self.set().map(SetRef::len);
+        let zset = || self.zset().map(ZsetRef::len);
+        let hash = || self.hash().map(HashRef::len);
+        self.list().map(|list| list.len()).or_else(set).or_else(zset).or_else(hash)
+    }
+
     /// The value as a list.
     #[inline]
     pub fn list(self) -> Option<ListRef<'a>> {

@@ -24,7 +24,7 @@ use crate::link::Failure;
 const HEADER_BYTES: usize = 5;
 const END: u8 = b'E';
 /// Bytes in a chunk of the replica's buffer. The replica applies one chunk at a time.
-const CHUNK_BYTES: usize = 256 << 10;
+pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// A replica's offer to buffer the stream. Its text is a capability of REPLCONF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -225,9 +225,14 @@ impl StreamBuffer {
         matches!(self.position, Position::Plain)
     }
 
-    /// Whether further input must wait in the socket.
-    pub fn is_full(&self) -> bool {
-        self.has_ended() && self.len >= self.budget.0
+    /// Whether further input must wait in the socket. `moved_bytes` have left the buffer for a file.
+    pub fn is_full(&self, moved_bytes: u64) -> bool {
+        self.has_ended() && self.len + moved_bytes >= self.budget.0
+    }
+
+    /// The bytes that [`StreamBuffer::pop`] would remove, if newer ones follow them.
+    pub fn oldest_of_several(&self) -> Option<&[u8]> {
+        self.chunks.front().filter(|_| self.chunks.len() > 1).map(Vec::as_slice)
     }
 
     /// Bytes of the stream that are buffered.
@@ -276,7 +281,7 @@ mod tests {
                 buffer.receive(piece, &mut snapshot).unwrap();
             }
 
-            assert!(buffer.is_full());
+            assert!(buffer.is_full(0));
             let stream = Vec::from_iter(std::iter::from_fn(|| buffer.pop())).concat();
             assert!([snapshot, stream] == sent, "seed {seed}");
             assert_eq!((buffer.bytes(), buffer.size.bytes()), (0, 0));

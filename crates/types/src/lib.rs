@@ -5,6 +5,7 @@
 //! - [`bitmap`], [`hyperloglog`]: types stored as strings;
 //! - [`text`], [`compression`]: the stored forms of a string or of a field's value;
 //! - [`form`]: which form a collection has, and which encoding it reports;
+//! - [`flat`]: a large collection as one buffer, for the disk;
 //! - [`defrag`]: releasing the memory that removals leave unused;
 //! - [`geohash`]: geographic positions as scores;
 //! - [`module`]: the registration of all types beyond the six core ones;
@@ -17,6 +18,7 @@ pub mod bitmap;
 pub mod capture;
 pub mod compression;
 pub mod defrag;
+pub mod flat;
 pub mod form;
 pub mod geohash;
 pub mod hash;

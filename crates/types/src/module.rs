@@ -50,7 +50,12 @@ pub struct ModuleType {
     pub is_portable: bool,
     /// Reads what [`ModuleValue::save`] has written. Any input either fails or gives a usable value.
     pub load: fn(NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt>,
+    /// Reads what [`ModuleValue::flat`] has returned. With `None`, `maxdisk` keeps the type in memory.
+    pub from_flat: Option<FromFlat>,
 }
+
+/// See [`ModuleType::from_flat`].
+pub type FromFlat = fn(&[u8]) -> Box<dyn ModuleValue>;
 
 impl PartialEq for ModuleType {
     fn eq(&self, other: &Self) -> bool {
@@ -159,6 +164,11 @@ pub trait ModuleValue: Any + Debug + Send + Sync {
     /// Passes the value's only part, which is a string, to `put` in pieces. Returns false if the type cannot do that.
     fn save_in_pieces(&self, _put: &mut dyn FnMut(&[u8])) -> bool {
         false
+    }
+
+    /// The value as one buffer that only this process reads. A type with [`ModuleType::from_flat`] implements it.
+    fn flat(&self) -> Cow<'_, [u8]> {
+        unreachable!("{} has no flat form", self.module_type().name)
     }
 
     /// Passes the parts that DEBUG DIGEST covers. A type leaves out what a replica may hold differently.

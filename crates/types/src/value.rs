@@ -100,6 +100,17 @@ impl Value {
         }
     }
 
+    /// The number of elements of a list, set, sorted set or hash, with the expired ones.
+    pub fn elements(&self) -> Option<usize> {
+        match self {
+            Self::Str(_) | Self::Stream(_) | Self::Module(_) => None,
+            Self::List(list) => Some(list.len()),
+            Self::Set(set) => Some(set.len()),
+            Self::Zset(zset) => Some(zset.len()),
+            Self::Hash(hash) => Some(hash.len()),
+        }
+    }
+
     /// The fields of a hash, or the members of a set in the form that has TTLs. They expire alike.
     #[inline]
     pub fn fields(&self) -> Option<&Hash> {

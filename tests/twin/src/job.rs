@@ -30,6 +30,9 @@ const REPEATS_MAX: u64 = 200_000;
 /// Lua cannot pass many more arguments on.
 const SCRIPT_REPEATS_MAX: u64 = 2000;
 
+/// The first seed with `maxdisk`.
+const DISK_SEEDS: u64 = 1_000_000;
+
 /// The cost of a job, and of its parts. The unit is the time for moving one byte.
 const JOB_COST: u64 = 500 * MB;
 const COMMAND_COST: u64 = 700;
@@ -60,6 +63,8 @@ pub(super) struct Job {
     /// Whether the values are real text instead of random bytes.
     pub(super) has_text: bool,
     pub(super) has_compression: bool,
+    /// Whether Ochre has a `maxdisk`, and gets more data than fits into its memory.
+    pub(super) has_disk: bool,
     pub(super) has_aof: bool,
     pub(super) has_tls: bool,
     /// Whether Ochre keeps four event loops active, instead of its default.
@@ -191,6 +196,9 @@ impl Job {
         job.cut_until(Self::clients_fit, &cuts);
 
         job.choose_amounts(dice);
+        if job.has_disk {
+            job.fill_percent = 250;
+        }
         job
     }
 
@@ -226,6 +234,7 @@ impl Job {
             clients_limit: if dice.one_in(3) { dice.size(4, 64) * MB } else { 0 },
             has_text: has_compression || dice.one_in(3),
             has_compression,
+            has_disk: seed >= DISK_SEEDS,
             has_aof: dice.one_in(5) || matches!(event, Some(Event::Rewrite | Event::Undo)),
             has_tls: dice.one_in(6),
             has_four_loops: dice.one_in(3),
@@ -528,6 +537,7 @@ impl fmt::Display for Job {
         let features = [
             (self.has_text, "text"),
             (self.has_compression, "compression"),
+            (self.has_disk, "maxdisk"),
             (self.has_aof, "AOF"),
             (self.has_tls, "TLS"),
             (self.has_four_loops, "4 loops"),

@@ -184,6 +184,9 @@ fn settings(job: &Job, side: Side<'_>) -> Vec<(&'static str, String)> {
     }
     if let Side::Ochre(_) = side {
         settings.push(("value-compression", yes_or_no(job.has_compression)));
+        if job.has_disk {
+            settings.push(("maxdisk", (8 * job.maxmemory).to_string()));
+        }
         if job.has_four_loops {
             settings.push(("io-threads", "4".to_owned()));
             settings.push(("io-threads-always-active", "yes".to_owned()));

@@ -169,6 +169,7 @@ impl Comparison {
     pub(super) fn is_same_work(&self) -> bool {
         let is_only_ochres = matches!(self.job.event, Some(Event::IndexBuild | Event::Undo));
         !self.job.has_compression
+            && !self.job.has_disk
             && self.job.fault.is_none()
             && !is_only_ochres
             && !self.has_longer_stream()

@@ -1,6 +1,6 @@
 //! The stages that run a peer's own test suite against Ochre: Redis 7.0.15's and Valkey 9.1's.
 //!
-//! Each suite has seven parts, and each part is a step. A part's lists are in the suite's directory
+//! Each suite has eight parts, and each part is a step. A part's lists are in the suite's directory
 //! of `tests/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
@@ -13,7 +13,8 @@
 //! Servers have one event loop, because the suites expect the commands of two clients to take effect
 //! in the order in which they were sent. The part `loops` runs the units of `external` with four.
 //! `skip-loops.txt` lists the tests that need one loop. The part `relay` runs them through the
-//! `primary-port` of a replica, without the tests in `skip-relay.txt`.
+//! `primary-port` of a replica, without the tests in `skip-relay.txt`. The part `cold` runs them with every value on
+//! the disk after every command, without the tests in `skip-cold.txt`.
 //!
 //! Each unit's output stays in `target/upstream/logs`.
 //! `OCHRE_SERVER` names a binary to test instead of the development build.
@@ -44,6 +45,8 @@ enum Mode {
     External(u8),
     /// As `External`, but the suite connects to the `primary-port` of that server's replica.
     Relayed,
+    /// As `External`, with `maxdisk` and DEBUG COLD ALWAYS.
+    Cold,
     /// The suite starts, stops and kills Ochre as if it were its own server.
     DropIn,
     /// As `DropIn`, and the client and the benchmark are ours, too.
@@ -66,6 +69,7 @@ pub(crate) const PARTS: &[Part] = &[
     Part { name: "redis-external", suite: &REDIS, mode: Mode::External(1) },
     Part { name: "redis-loops", suite: &REDIS, mode: Mode::External(4) },
     Part { name: "redis-relay", suite: &REDIS, mode: Mode::Relayed },
+    Part { name: "redis-cold", suite: &REDIS, mode: Mode::Cold },
     Part { name: "redis-drop-in", suite: &REDIS, mode: Mode::DropIn },
     Part { name: "redis-sentinel", suite: &REDIS, mode: Mode::Instances("sentinel") },
     Part { name: "redis-cluster", suite: &REDIS, mode: Mode::Instances("cluster") },
@@ -73,6 +77,7 @@ pub(crate) const PARTS: &[Part] = &[
     Part { name: "valkey-external", suite: &VALKEY, mode: Mode::External(1) },
     Part { name: "valkey-loops", suite: &VALKEY, mode: Mode::External(4) },
     Part { name: "valkey-relay", suite: &VALKEY, mode: Mode::Relayed },
+    Part { name: "valkey-cold", suite: &VALKEY, mode: Mode::Cold },
     Part { name: "valkey-drop-in", suite: &VALKEY, mode: Mode::DropIn },
     Part { name: "valkey-sentinel", suite: &VALKEY, mode: Mode::Instances("sentinel") },
     Part { name: "valkey-cluster", suite: &VALKEY, mode: Mode::DropIn },
@@ -98,25 +103,22 @@ impl Part {
     /// The part's name in the lists, such as `drop-in`.
     fn kind(&self) -> &'static str {
         match self.mode {
-            Mode::External(_) | Mode::Relayed => "external",
+            Mode::External(_) | Mode::Relayed | Mode::Cold => "external",
             _ => self.name.split_once('-').map_or(self.name, |(_, kind)| kind),
         }
     }
 
     /// The names of the tests that must not run.
     fn skipped(&self) -> Result<Vec<String>> {
-        let own = || self.suite.list(&format!("skip-{}.txt", self.kind()));
-        match self.mode {
-            Mode::External(1) | Mode::Tools => self.suite.list("skip.txt"),
-            Mode::External(_) => {
-                Ok([self.suite.list("skip.txt")?, self.suite.list("skip-loops.txt")?].concat())
-            }
-            Mode::Relayed => {
-                Ok([self.suite.list("skip.txt")?, self.suite.list("skip-relay.txt")?].concat())
-            }
-            Mode::DropIn => Ok([self.suite.list("skip.txt")?, own()?].concat()),
-            Mode::Instances(_) => own(),
+        let own = match self.mode {
+            Mode::External(1) | Mode::Tools => return self.suite.list("skip.txt"),
+            _ => self.name.split_once('-').map_or(self.name, |(_, part)| part),
+        };
+        let own = self.suite.list(&format!("skip-{own}.txt"))?;
+        if matches!(self.mode, Mode::Instances(_)) {
+            return Ok(own);
         }
+        Ok([self.suite.list("skip.txt")?, own].concat())
     }
 
     /// Runs the `named` units, or all that are listed, and adds their results to `tally`.

@@ -67,7 +67,7 @@ impl<'p> Tree<'p> {
         }
         let skipped = part.skipped()?;
         match part.mode {
-            Mode::External(_) | Mode::Relayed | Mode::DropIn | Mode::Tools => {
+            Mode::External(_) | Mode::Relayed | Mode::Cold | Mode::DropIn | Mode::Tools => {
                 fs::write(tree.dir.join("skip.txt"), skipped.join("\n") + "\n")?;
             }
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
@@ -134,6 +134,14 @@ impl<'p> Tree<'p> {
                 let shuffle = if is_of_scripts { "yes" } else { "no" };
                 let options = format!("--io-threads {loops} --io-threads-shuffle {shuffle}");
                 servers.push(self.start_server(port, &options)?);
+                tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
+            }
+            Mode::Cold => {
+                let options = "--io-threads 1 --maxmemory 1024gb --maxdisk 256mb";
+                servers.push(self.start_server(port, options)?);
+                let mut cli = Command::new(self.program("cli"));
+                cli.args(["-e", "-p", &port.to_string(), "DEBUG", "COLD", "ALWAYS"]);
+                succeed(cli.stdout(Stdio::null()))?;
                 tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
             }
             Mode::Relayed => {

@@ -5,6 +5,7 @@ mod contents;
 #[cfg(feature = "search")]
 mod definition;
 mod delete;
+mod disk_sizing;
 mod doctor;
 mod eval;
 mod hand_over;

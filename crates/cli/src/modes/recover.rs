@@ -142,7 +142,7 @@ fn report(job: &Record, is_preview: bool) -> Result<()> {
     match job.number("refused") {
         _ if job.text("state") != "done" => {
             bail!(
-                "The recovery stopped: {}. Running it again continues it.",
+                "The recovery stopped: {}. Once that is solved, running it again continues it.",
                 job.text("error").trim_end_matches('.')
             )
         }

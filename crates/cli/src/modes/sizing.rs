@@ -1,10 +1,11 @@
-//! `--sizing`: what more memory, the adaptive policy and compression would give a cache.
+//! `--sizing`: what more memory, the adaptive policy, compression and a disk would give a cache.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use serde_json::json;
 
+use super::disk_sizing::Estimate;
 use super::doctor::each_server;
 use super::keyspace::primaries;
 use super::{human, tables};
@@ -27,7 +28,9 @@ struct Point {
 
 pub(super) fn run(options: &Options) -> Result<()> {
     if !matches!(options.style.format, Format::Json | Format::QuotedJson) {
-        return each_server(options, |target| ask(target).map(|info| print_advice(&info)));
+        return each_server(options, |target| {
+            ask(target).map(|(info, disk)| print_advice(&info, disk))
+        });
     }
 
     let targets = if options.follows_redirects {
@@ -35,11 +38,13 @@ pub(super) fn run(options: &Options) -> Result<()> {
     } else {
         vec![options.target.clone()]
     };
-    targets.iter().try_for_each(|target| ask(target).map(|info| print_json(target, &info)))
+    targets
+        .iter()
+        .try_for_each(|target| ask(target).map(|(info, disk)| print_json(target, &info, disk)))
 }
 
-/// Returns the sections `cache` and `memory`, once the server has sampled its values.
-fn ask(target: &Target) -> Result<Info> {
+/// Returns the sections `cache` and `memory`, once the server has sampled its values, and the gain of a disk.
+fn ask(target: &Target) -> Result<(Info, Option<Estimate>)> {
     let connection = &mut target.connect()?;
     let began = Instant::now();
     let mut info = connection.fields("INFO cache memory")?;
@@ -51,10 +56,13 @@ fn ask(target: &Target) -> Result<Info> {
     if !info.contains_key("curve_status") {
         bail!("This mode needs an Ochre server that is no sentinel.");
     }
-    Ok(info)
+
+    let maxmemory = number(&info, "maxmemory");
+    let may_gain = maxmemory > 0 && text(&connection.fields("INFO cold")?, "cold_status") == "off";
+    Ok((info, if may_gain { Estimate::of(connection, maxmemory)? } else { None }))
 }
 
-fn print_advice(info: &Info) {
+fn print_advice(info: &Info, disk: Option<Estimate>) {
     match text(info, "curve_status") {
         "ok" => print_curve(info),
         "no-eviction" => {
@@ -77,11 +85,12 @@ fn print_advice(info: &Info) {
     if lines.is_empty() {
         lines.push(why_no_savings(info).to_owned());
     }
+    lines.extend(disk.as_ref().map(Estimate::advice));
     say!("\n{}", lines.join("\n"));
 }
 
 /// Prints one object on one line. Its members have the names of the fields of INFO.
-fn print_json(target: &Target, info: &Info) {
+fn print_json(target: &Target, info: &Info, disk: Option<Estimate>) {
     let curve = points(info).map(|Point { percent, maxmemory, hit_ratio, adaptive_hit_ratio }| {
         json!({
             "percent": percent,
@@ -98,6 +107,9 @@ fn print_json(target: &Target, info: &Info) {
     }
     if info.contains_key("compression_would_hit") {
         object["compression_would_hit_is_lower_bound"] = json!(is_lower_bound(info));
+    }
+    if let Some(Estimate { data, maxdisk, .. }) = disk {
+        object["disk"] = json!({ "would_hold": data, "maxdisk": maxdisk });
     }
     say!("{object}");
 }

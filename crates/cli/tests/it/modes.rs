@@ -47,6 +47,8 @@ fn the_advice_on_sizes_fails_no_check() {
     client.line("CONFIG SET maxmemory 64mb maxmemory-policy allkeys-lru");
     client.line("DEBUG POPULATE 5000 cart 500");
     cli(&server, "--sizing").ends(0, &["too little traffic", "set: value-compression yes"]);
+    cli(&server, "--sizing")
+        .ends(0, &["a maxmemory of 64.00M would hold about 7", "set: maxdisk 9"]);
 
     client.line("CONFIG SET value-compression yes");
     ochre_testkit::raw::wait_until("the dictionary", || {

@@ -36,7 +36,7 @@ pub(super) const ROWS: &[Directive] = &[
         "maxdisk",
         Kind::Memory { min: 0, max: i64::MAX as u64 },
         "0",
-        "Size of the file to which the least used strings move at `maxmemory`; 0 for none. It can only \
+        "Size of the file to which the least used values move at `maxmemory`; 0 for none. It can only \
          grow while the server runs.",
     )
     .actions(&["cold-file"]),

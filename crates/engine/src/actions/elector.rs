@@ -46,13 +46,14 @@ pub fn tick(engine: &Engine, stuck: Option<String>) {
     let loaded_bytes = engine.loading.progress().map_or(0, |progress| progress.loaded_bytes);
     let disk_error =
         engine.saves.aof_error().map(|why| format!("its AOF cannot be written: {why}"));
+    let cold_error = engine.shards.cold.store().and_then(|it| it.ailment()).map(str::to_owned);
 
     let vitals = Vitals {
         primary,
         lineage: history::lineage(engine),
         is_empty: is_empty(engine),
         has_ignored_snapshot,
-        ailment: stuck.or(disk_error),
+        ailment: stuck.or(disk_error).or(cold_error),
         is_paused: engine.pause(engine.host.now().steady_ms) != Pause::Off,
         is_leaving: engine.shutdown.is_on() || engine.is_stopping(),
         copied_bytes: engine.replicas.bytes_in.load(Relaxed).wrapping_add(loaded_bytes),

@@ -29,7 +29,7 @@ use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
 use ochre_families::dump::{payload_capacity, rebuild, value_ref};
-use ochre_keyspace::cold::{Fetch, ReadError, Stub};
+use ochre_keyspace::cold::{Fetch, ReadError, Stub, form};
 use ochre_keyspace::db::{Db, Stored, TextBuffer};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -116,8 +116,8 @@ impl LargeKey {
         let stored = match &stored {
             Ok(stored) => stored,
             Err(stub) => {
-                // The value is read, decrypted and then encoded.
-                let capacity = 3 * stub.length();
+                // The value is read, decrypted, decoded and then encoded.
+                let capacity = 3 * stub.length() + form::thawed_bytes(*stub);
                 let large = || Self { name: (db, name.into()), capacity, can_follow: true };
                 return (stub.length() > LARGE).then(large);
             }

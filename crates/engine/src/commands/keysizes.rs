@@ -13,11 +13,13 @@
 //! for frequent polling, and leaves this one out beyond [`KEYS_MAX`] keys. Streams and sketches
 //! have no line. Source: documentation of INFO of Redis 8.0.
 
-use ochre_keyspace::db::{Db, TextBuffer};
+use ochre_keyspace::cold::form;
+use ochre_keyspace::db::{Db, Text, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_observe::report::{Report, Table, Value};
+use ochre_types::value::Type;
 
 use crate::context::Context;
 
@@ -134,20 +136,17 @@ fn label(bucket: usize) -> String {
 
 /// Returns an entry's index in [`TYPES`] and its size; `None` for types without a histogram.
 fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
+    const INDEXED: [Type; TYPES.len()] =
+        [Type::String, Type::List, Type::Set, Type::Zset, Type::Hash];
+
+    let index = INDEXED.iter().position(|it| *it == db.type_of(entry))?;
     let mut buffer = TextBuffer::default();
-    let stored = match db.stored(entry) {
-        Ok(stored) => stored.readable(&mut buffer),
-        // Only a string can be cold.
-        Err(stub) => return Some((0, stub.length())),
+    let size = match db.stored(entry).map(|stored| stored.readable(&mut buffer)) {
+        Ok(stored) => stored.text().map(Text::length).or_else(|| stored.elements())?,
+        Err(stub) if INDEXED[index] == Type::String => stub.length(),
+        Err(stub) => form::elements(stub),
     };
-    if let Some(text) = stored.text() {
-        return Some((0, text.length()));
-    }
-    let list = || stored.list().map(|list| (1, list.len()));
-    let set = || stored.set().map(|set| (2, set.len()));
-    let zset = || stored.zset().map(|zset| (3, zset.len()));
-    let hash = || stored.hash().map(|hash| (4, hash.len()));
-    list().or_else(set).or_else(zset).or_else(hash)
+    Some((index, size))
 }
 
 #[cfg(test)]

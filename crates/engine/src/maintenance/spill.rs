@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
-use ochre_base::ledger;
+use ochre_base::ledger::{self, holder};
 use ochre_base::memory::{self, Working};
 use ochre_command::Key;
 use ochre_keyspace::cold::{Halt, Limits, Refusal, Spiller, Unreadable};
@@ -89,11 +89,40 @@ pub fn count_hot(engine: &'static Engine, worker: &Worker, counter: &mut Spiller
     }
 }
 
+/// Whether spills would make room for `bytes` more, so that no key is evicted. It visits all shards.
+pub fn makes_room_for(engine: &'static Engine, bytes: usize) -> bool {
+    let runtime = engine.runtime();
+    let limits = limits(engine, &runtime, engine.host.now(), runtime.maxmemory / HOT_SHARE);
+    let Some((store, limits)) = engine.shards.cold.store().zip(limits.ok()) else { return false };
+
+    let figures = store.figures();
+    let excess = (memory::counted() + bytes).saturating_sub(runtime.maxmemory);
+    let spare = Spiller::new(0).spare_bytes(&Foreground(engine), &limits);
+    figures.live_bytes + excess as u64 <= figures.live_max && spare.is_none_or(|it| it >= excess)
+}
+
+/// Spills hot values while less than a quarter of the container is free, because another process is growing there.
+pub fn give_way(engine: &'static Engine, spiller: &mut Spiller) {
+    let runtime = engine.runtime();
+    let hot_min = runtime.maxmemory / HOT_SHARE;
+    let Ok(limits) = limits(engine, &runtime, engine.host.now(), hot_min) else { return };
+
+    let mut lack = (ledger::size() / 4).saturating_sub(ledger::available::<holder::Stream>());
+    while lack > 0
+        && let Ok(bytes @ 1..) = spiller.step(&engine.shards, &Foreground(engine), &limits)
+    {
+        lack = lack.saturating_sub(bytes);
+    }
+}
+
 /// Spills values of `from` until memory is below `maxmemory`, for a thread that cannot refuse its writes. It waits
 /// for the disk, but not beyond `patience`.
 pub fn keep_limit(engine: &Engine, spiller: &mut Spiller, from: &impl Store, patience: Duration) {
     let Some(store) = engine.shards.cold.store() else { return };
-    let (runtime, began_ns) = (engine.runtime(), engine.host.ticks_ns());
+    let runtime = engine.runtime();
+    let began_ns = engine.host.ticks_ns();
+    // The values were written under another `maxmemory`, which may have let longer ones go to the disk.
+    let len_max = store.value_max().min(ledger::size() / VALUE_SHARE);
     let is_patient = || u128::from(engine.host.ticks_ns() - began_ns) < patience.as_nanos();
 
     while memory::counted() > ledger::data_max(runtime.maxmemory)
@@ -102,6 +131,7 @@ pub fn keep_limit(engine: &Engine, spiller: &mut Spiller, from: &impl Store, pat
     {
         let working = Working::begin();
         let limits = limits(engine, &runtime, engine.host.now(), 0);
+        let limits = limits.map(|limits| Limits { len_max: limits.len_max.max(len_max), ..limits });
         match limits.and_then(|limits| spiller.step(&engine.shards, from, &limits)) {
             Ok(_) => {}
             Err(Halt::Disk(Refusal::Busy)) => {

@@ -318,6 +318,10 @@ fn run_all(
     let mut gate = None;
     let mut consumed = 0;
     let mut prefetched = 0;
+    let call = |it: &Command| Some((it.row?, &all_args[it.args.clone()]));
+    if is_replaying {
+        fetch::for_replay(cx, commands.iter().filter_map(call));
+    }
     let mut start_ns = engine.host.ticks_ns();
 
     for (at, command) in commands.iter().enumerate() {
@@ -350,9 +354,7 @@ fn run_all(
         if step == Step::Wait {
             if !cx.worker.lacked.is_empty() {
                 let stubs = std::mem::take(&mut cx.worker.lacked);
-                let later = commands[at + 1..].iter();
-                let later = later.filter_map(|it| Some((it.row?, &all_args[it.args.clone()])));
-                fetch::begin(cx, stubs, later);
+                fetch::begin(cx, stubs, commands[at + 1..].iter().filter_map(call));
             }
             return consumed;
         }

@@ -10,6 +10,7 @@
 use ochre_command::Key;
 use ochre_command::spec::{Extent, FEW, Flags, Preview};
 use ochre_keyspace::admission::Obstacle;
+use ochre_keyspace::cold::form;
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
@@ -65,10 +66,12 @@ fn has_much_to_do(
             db.stored(&db.entry(db.find(*key)?)).ok()
         };
         let values: SmallVec<_, 4> = keys.iter().map(value).collect();
-        visits_large_part(
-            row,
-            &Preview { args, values: &values, limits: &cx.worker.runtime.limits },
-        )
+        let is_large = |stub| form::thawed_bytes(stub) > LARGE;
+        let preview = Preview { args, values: &values, limits: &cx.worker.runtime.limits };
+        visits_large_part(row, &preview)
+            || keys
+                .iter()
+                .any(|key| locked.db(cx.session.db, *key).stub_of(*key).is_some_and(is_large))
     };
     args.len() > ARGS
         || cx.worker.all_are_slow

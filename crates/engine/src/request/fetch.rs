@@ -4,7 +4,7 @@
 //! the door ([`ochre_command::cold`]), where they are right if their stubs still have the same addresses. Whatever
 //! is missing then is read in place. So nothing here is needed for a right result.
 //!
-//! The primary's stream and files have no event loop to free, and always read in place.
+//! The primary's stream and files have no event loop to free. Their thread waits for the values of a whole batch.
 
 use ochre_base::ledger;
 use ochre_base::ledger::holder::{self, Holder};
@@ -136,18 +136,7 @@ pub(crate) fn begin<'a>(
     }
     cx.worker.work.fetches.clear();
 
-    let mut bytes = Fetch::bytes_for(&stubs);
-    let later = later.filter(|(row, args)| uses_values(row) && row.spec.accepts(args.len()));
-    for key in later.flat_map(|(row, args)| read_keys(&row.spec, args)) {
-        let known = stubs.len();
-        peek(cx, key, Databases::Selected, &mut stubs);
-        bytes += Fetch::bytes_for(&stubs[known..]);
-        if bytes > AHEAD_BYTES.min(ledger::step()) {
-            stubs.truncate(known);
-            break;
-        }
-    }
-
+    look_ahead(cx, &mut stubs, later);
     cx.session.disk_waits += 1;
     let Ok(_room) = ledger::take_with(holder::Commands::ROW.priority, Fetch::bytes_for(&stubs))
     else {
@@ -159,6 +148,41 @@ pub(crate) fn begin<'a>(
     let fetch = store.fetch(stubs, admit::waker(cx.engine, cx.session));
     cx.worker.work.fetches.push(fetch);
     postpone(cx, &wait::DISK);
+}
+
+/// Waits for the values of a batch of the primary's stream or of a file, without a lock.
+#[inline(never)]
+pub(crate) fn for_replay<'a>(
+    cx: &mut Context<'_>,
+    commands: impl Iterator<Item = (&'a Row, &'a [&'a [u8]])>,
+) {
+    let Some(store) = cx.engine.shards.cold.store() else { return };
+    cx.worker.work.fetches.clear();
+    let mut stubs = Vec::new();
+    // EXEC reads the values of its whole queue together.
+    if cx.session.multi.is_none() {
+        look_ahead(cx, &mut stubs, commands);
+    }
+    // Without the memory for all, each command reads its own values in place.
+    cx.worker.work.fetches.extend((!stubs.is_empty()).then(|| store.read(stubs).ok()).flatten());
+}
+
+/// Adds the stubs of the keys that some commands read, for as long as their values are few.
+fn look_ahead<'a>(
+    cx: &Context<'_>,
+    stubs: &mut Vec<Stub>,
+    commands: impl Iterator<Item = (&'a Row, &'a [&'a [u8]])>,
+) {
+    let mut bytes = Fetch::bytes_for(stubs);
+    let commands = commands.filter(|(row, args)| uses_values(row) && row.spec.accepts(args.len()));
+    for key in commands.flat_map(|(row, args)| read_keys(&row.spec, args)) {
+        let known = stubs.len();
+        peek(cx, key, Databases::Selected, stubs);
+        bytes += Fetch::bytes_for(&stubs[known..]);
+        if bytes > AHEAD_BYTES.min(ledger::step()) {
+            return stubs.truncate(known);
+        }
+    }
 }
 
 /// Takes the client's fetch to the worker, at the start of its turn.

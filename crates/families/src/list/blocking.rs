@@ -12,12 +12,13 @@ use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::outcome::Result;
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeySpec};
 use ochre_command::{Ctx, Data, Key};
+use ochre_keyspace::db::Stored;
 use ochre_types::list::End;
 use ochre_types::value::Type;
 
 use super::ends::{MultiPop, pop_one};
 use super::moves::{Several, move_element, move_several};
-use super::{GROW, INSERTS, TAKES, end, end_word, list_view, pop_command};
+use super::{GROW, INSERTS, TAKES, end, end_word, pop_command};
 
 const WAITS: Flags = Flags::WRITE.union(Flags::BLOCKING);
 
@@ -233,7 +234,9 @@ pub fn is_enough(data: &mut Data<'_>, key: Key<'_>, args: &[Vec<u8>]) -> bool {
         return true;
     }
     let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    let len = data.peek(key).map(list_view).and_then(Result::ok).map_or(0, |list| list.len());
+    let len = |data: &mut Data<'_>| data.peek(key).and_then(Stored::list).map_or(0, |it| it.len());
+    // If a cold list cannot be read, the command is run for its error.
+    let Ok(len) = data.with_value(key, len) else { return true };
     Several::parse(&words, 6).is_ok_and(|several| several.fits(len))
 }
 

@@ -4,8 +4,10 @@
 //! sets the stub under one lock. Neither it nor its reverse changes anything that a client or the log can see
 //! (I42), so both also run on a replica, in a pause and during a load.
 //!
-//! [`Spiller`] chooses the victims. `db/cold` changes an entry's form.
+//! [`Spiller`] chooses the victims. [`form`] encodes them, and `db/cold` changes their entries.
 
+pub mod form;
+mod reader;
 mod spill;
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
@@ -18,6 +20,7 @@ use ochre_base::padded::CachePadded;
 use ochre_cold::Index;
 pub use ochre_cold::{ColdStore, Fetch, Figures, Hold, ReadError, Refusal, Stub};
 
+pub use self::reader::Reader;
 pub use self::spill::{Halt, Limits, Spiller};
 use crate::evict::{AccessClock, Order, Policy};
 use crate::lock::{Locked, Shards};

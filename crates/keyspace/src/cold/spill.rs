@@ -68,7 +68,8 @@ impl Spiller {
     /// Creates a spiller whose random number generator starts from `seed`.
     pub fn new(seed: u64) -> Self {
         let weights = Weights::default();
-        let (rng, seen_ms) = (Rng::new(seed), Vec::new());
+        let rng = Rng::new(seed);
+        let seen_ms = Vec::new();
         Self { rng, weights, counted_ms: None, seen_ms, bytes_left: 0, misses: 0 }
     }
 

@@ -61,7 +61,8 @@ impl Bench {
     fn spill(&self, bytes: usize, hot_min: usize) -> Option<Halt> {
         let clock = AccessClock { seconds: NOW_S, ..AccessClock::default() };
         let limits = Limits { len_max: 10_000, hot_min, clock, now_ms: SteadyTime::default() };
-        let (mut spiller, mut freed) = (Spiller::new(1), 0);
+        let mut spiller = Spiller::new(1);
+        let mut freed = 0;
         while freed < bytes {
             match spiller.step(&self.shards, self, &limits) {
                 Ok(more) => freed += more,
@@ -138,14 +139,15 @@ fn a_borrowed_value_gets_its_stub_back_only_if_it_is_unchanged() {
         bench.set("k", len, 0);
         bench.spill(1, 0);
         bench.with("k", |db, key| {
-            let (slot, stub) = (db.find(key).unwrap(), db.stub_of(key).unwrap());
+            let slot = db.find(key).unwrap();
+            let stub = db.stub_of(key).unwrap();
             let value = bench.file.store.read(vec![stub]).unwrap().get(stub).unwrap().unwrap();
             let hold = db.hold(stub);
             db.thaw(slot, stub, &value);
             if changes && db.inline_text_mut(slot).is_none() {
                 db.blob_mut(slot).unwrap().unwrap()[0] = b'w';
             }
-            db.refreeze(slot, &hold, &value);
+            db.refreeze(slot, &hold, &value, true);
             assert_eq!(db.stub_of(key), (!changes).then_some(stub));
 
             let is_raw = |it: Stored<'_>| !matches!(it, Stored::Inline(Kind::Bytes, _));

@@ -1,17 +1,15 @@
 //! Changes the form of a database's keys between hot and cold. [`crate::cold`] says when.
-//!
-//! The tag of a stub is the code of the kind that the value gets back. A compressed string is spilled raw, because
-//! it would otherwise keep its dictionary alive.
 
 use std::sync::Arc;
 
+use ochre_base::ledger::{self, holder};
 use ochre_cold::{ColdStore, Fetch, Hold, ReadError, Refusal, Stub};
 use ochre_types::arena::Ref;
 use ochre_types::table::EntryRef;
 use ochre_types::text::TextBuffer;
-use ochre_types::value::Value;
 
-use super::{Db, INLINE_STRING_MAX, Key, Stored};
+use super::{Db, Key, Stored};
+use crate::cold::form::{self, Thawed};
 use crate::entry::{Entry, Kind};
 
 /// The length from which a value is spilled, in bytes. A shorter one saves too little beside its stub.
@@ -27,7 +25,7 @@ pub(super) struct Stubs {
     /// Set from the first stub on.
     store: Option<Arc<ColdStore>>,
     count: usize,
-    /// The bytes of the strings from [`SPILL_MIN`] on that lie in their entries.
+    /// The bytes of the values from [`SPILL_MIN`] on that lie in their entries, and may be spilled.
     pub(super) inline_bytes: usize,
     /// The next page at which the search for victims looks.
     cursor: u32,
@@ -95,6 +93,19 @@ impl Db {
         is_cold.then(|| Stub::from_bytes(self.entry_of(block).value))
     }
 
+    /// The block and the stub of the key with this hash whose record has this address.
+    pub(super) fn find_stub(&self, hash: u64, address: u64) -> Option<(u32, Stub)> {
+        let has_address = |block| self.stub_in(block).is_some_and(|it| it.address() == address);
+        let block = self.table.value(self.table.find(hash, has_address)?);
+        Some((block, self.stub_in(block)?))
+    }
+
+    /// Whether the value of some key with this hash is cold.
+    pub fn is_cold(&self, hash: u64) -> bool {
+        let slot = self.has_stubs().then(|| self.find_by_hash(hash)).flatten();
+        slot.is_some_and(|slot| self.stub_in(self.table.value(slot)).is_some())
+    }
+
     /// All stubs. O(keys).
     pub(crate) fn all_stubs(&self) -> impl Iterator<Item = Stub> {
         self.table.iter().filter_map(|block| self.stub_in(block))
@@ -130,33 +141,28 @@ impl Db {
             Err(stub) => {
                 let read = || self.stubs.store().read(vec![stub])?.get(stub).expect("it has ended");
                 let value = fetch.and_then(|it| it.get(stub)).unwrap_or_else(read)?;
-                Ok(look(Stored::Inline(Kind::of_stub(stub), &value)))
+                Ok(form::with_record(stub, &value, look))
             }
         }
     }
 
     /// Stores the value that was read for the stub at `slot`.
     pub fn thaw(&mut self, slot: EntryRef, stub: Stub, value: &Arc<Vec<u8>>) {
-        if value.len() <= INLINE_STRING_MAX {
-            self.replace(slot, Kind::of_stub(stub), value);
-        } else {
-            let index = self.objects.add(Value::Str(Arc::clone(value)));
-            self.replace(slot, Kind::Object, &index.to_le_bytes());
+        match form::thaw(stub, value) {
+            Thawed::Inline(kind) => self.replace(slot, kind, value),
+            Thawed::Object(object) => {
+                let index = self.objects.add(object);
+                self.replace(slot, Kind::Object, &index.to_le_bytes());
+            }
         }
     }
 
     /// Gives the key at `slot` the stub of `hold` again, if it still has the `value` that was read for that.
-    pub fn refreeze(&mut self, slot: EntryRef, hold: &Hold, value: &Arc<Vec<u8>>) {
+    /// `has_changed` says whether any key has been written since [`Db::thaw`].
+    pub fn refreeze(&mut self, slot: EntryRef, hold: &Hold, value: &[u8], has_changed: bool) {
         let entry = self.entry(slot);
-        let is_same = match self.stored(&entry) {
-            Ok(Stored::Inline(kind, bytes)) => {
-                kind == Kind::of_stub(hold.stub()) && bytes == **value
-            }
-            // A writer copies a string that is shared, so the same allocation has the same bytes.
-            Ok(Stored::Object(Value::Str(blob))) => Arc::ptr_eq(blob, value),
-            _ => false,
-        };
-        if is_same && !entry.is_blessed() {
+        let is_same = |stored| form::is_same(stored, hold.stub(), value, has_changed);
+        if !entry.is_blessed() && self.stored(&entry).is_ok_and(is_same) {
             self.freeze(slot, hold);
         }
     }
@@ -166,7 +172,7 @@ impl Db {
         self.replace(slot, Kind::Cold, &stub);
     }
 
-    /// Makes a string of up to `len_max` bytes cold, unless it is blessed. Returns the bytes that it had in memory.
+    /// Makes a value of up to `len_max` bytes cold, unless it is blessed. Returns the bytes that it had in memory.
     pub fn spill(
         &mut self,
         slot: EntryRef,
@@ -175,21 +181,25 @@ impl Db {
     ) -> Result<usize, Refusal> {
         let entry = self.entry(slot);
         let Some(bytes) = self.spillable_bytes(&entry, len_max) else { return Ok(0) };
+        let stored = self.hot(&entry);
+        let _room = ledger::take::<holder::Cold>(form::encoding_bytes(stored))
+            .map_err(|_| Refusal::NoMemory)?;
+
         let mut buffer = TextBuffer::default();
-        let (kind, value) = match self.hot(&entry) {
-            Stored::Inline(kind, bytes) => (kind, bytes),
-            other => (Kind::RawBytes, other.text().expect("it is a string").bytes(&mut buffer)),
-        };
-        let hold = store.append(slot.hash(), kind.code(), value)?;
+        let (tag, value) = form::encode(stored, &mut buffer);
+        // The length of a table's record was only estimated.
+        if value.len() > store.value_max() {
+            return Ok(0);
+        }
+        let hold = store.append(slot.hash(), tag, &value)?;
+        drop(value);
         self.freeze(slot, &hold);
         Ok(bytes)
     }
 
     /// The bytes that an entry's value has in memory, if it may be spilled.
     fn spillable_bytes(&self, entry: &Entry<'_>, len_max: usize) -> Option<usize> {
-        let len = self.stored(entry).ok()?.text()?.length();
-        let bytes = if entry.kind == Kind::Object { len } else { entry.value.len() };
-        (len <= len_max && !entry.is_blessed()).then_some(bytes)
+        form::spillable_bytes(self.stored(entry).ok()?, len_max).filter(|_| !entry.is_blessed())
     }
 
     /// Like [`Db::spill`]. The database has not changed since the search, but for other spills.
@@ -206,7 +216,8 @@ impl Db {
     /// Goes on with the search through the arena, until it has about `wanted` keys that may be spilled.
     pub(crate) fn find_candidates(&mut self, wanted: usize, len_max: usize) -> Vec<Candidate> {
         let has_objects = self.objects.end() > 0;
-        let (mut found, mut blocks) = (Vec::with_capacity(2 * wanted), Vec::new());
+        let mut found = Vec::with_capacity(2 * wanted);
+        let mut blocks = Vec::new();
         let start = self.stubs.cursor;
         let mut has_wrapped = false;
 
@@ -228,8 +239,8 @@ impl Db {
             if is_wide || has_objects {
                 let may_be_long =
                     |number: &usize| match Entry::kind_of(&page.bytes[number * page.step..]) {
-                        Kind::Bytes | Kind::RawBytes | Kind::Compressed => is_wide,
-                        kind => kind == Kind::Object,
+                        Kind::Object => true,
+                        kind => is_wide && kind != Kind::Cold,
                     };
                 blocks.extend(page.live.iter().filter(may_be_long).map(|it| page.block(it)));
             }
@@ -256,9 +267,8 @@ impl Db {
     pub(crate) fn hot_bytes(&mut self, round: usize, len_max: usize) -> usize {
         let end = self.objects.end();
         let stride = end.div_ceil(SAMPLES).max(1);
-        let length = |index: usize| match self.objects.get(index as u32)? {
-            Value::Str(blob) => Some(blob.len()).filter(|len| *len <= len_max),
-            _ => None,
+        let length = |index: usize| {
+            form::spillable_bytes(Stored::Object(self.objects.get(index as u32)?), len_max)
         };
         let sampled: usize = (round % stride..end).step_by(stride).filter_map(length).sum();
 
@@ -275,10 +285,7 @@ impl Db {
         address: u64,
         copy: &mut dyn FnMut(Stub) -> Option<Hold>,
     ) -> bool {
-        let has_address = |block| self.stub_in(block).is_some_and(|it| it.address() == address);
-        let Some(slot) = self.table.find(hash, has_address) else { return false };
-        let block = self.table.value(slot);
-        let old = Stub::from_bytes(self.entry_of(block).value);
+        let Some((block, old)) = self.find_stub(hash, address) else { return false };
 
         if let Some(hold) = copy(old) {
             let new = hold.stub().to_bytes();
@@ -293,11 +300,11 @@ impl Db {
         true
     }
 
-    /// Whether the counts of stubs and of long strings are those of the entries. O(keys).
+    /// Whether the counts of stubs and of spillable bytes are those of the entries. O(keys).
     pub(crate) fn has_exact_counts(&self) -> bool {
         let entries = self.table.iter().map(|block| self.entry_of(block));
-        let long = entries
-            .filter(|it| super::counts::is_long_string(&self.dictionaries, it.kind, it.value));
+        let long =
+            entries.filter(|it| super::counts::is_spillable(&self.dictionaries, it.kind, it.value));
         long.map(|entry| entry.value.len()).sum::<usize>() == self.stubs.inline_bytes
             && self.all_stubs().count() == self.stubs.count
     }

@@ -1,10 +1,11 @@
-//! What a database counts of the values in its entries: the users of each dictionary, the stubs, and the strings
-//! that could be spilled. Each value enters and leaves through this pair of functions.
+//! What a database counts of the values in its entries: the users of each dictionary, the stubs, and the bytes
+//! that could be spilled. Each value enters and leaves through these functions.
 
 use ochre_types::compression::Dictionaries;
 
 use super::cold::{SPILL_MIN, Stubs};
-use crate::entry::Kind;
+use crate::cold::form::may_spill;
+use crate::entry::{Entry, Kind};
 
 /// Counts the value of an entry that is about to be written. Call it before [`leave`] for the old value, so that
 /// what both refer to stays alive.
@@ -15,7 +16,7 @@ pub(super) fn enter(dictionaries: &mut Dictionaries, stubs: &mut Stubs, kind: Ki
         Kind::Cold => stubs.add(value),
         _ => {}
     }
-    if is_long_string(dictionaries, kind, value) {
+    if is_spillable(dictionaries, kind, value) {
         stubs.inline_bytes += value.len();
     }
 }
@@ -23,7 +24,7 @@ pub(super) fn enter(dictionaries: &mut Dictionaries, stubs: &mut Stubs, kind: Ki
 /// Takes the value of an entry that is about to be replaced or removed out of the counts.
 #[inline(always)]
 pub(super) fn leave(dictionaries: &mut Dictionaries, stubs: &mut Stubs, kind: Kind, value: &[u8]) {
-    if is_long_string(dictionaries, kind, value) {
+    if is_spillable(dictionaries, kind, value) {
         stubs.inline_bytes -= value.len();
     }
     match kind {
@@ -33,12 +34,19 @@ pub(super) fn leave(dictionaries: &mut Dictionaries, stubs: &mut Stubs, kind: Ki
     }
 }
 
+/// Like [`enter`] and [`leave`], for a small collection that has been edited. It refers to nothing.
 #[inline(always)]
-pub(super) fn is_long_string(dictionaries: &Dictionaries, kind: Kind, value: &[u8]) -> bool {
+pub(super) fn edit(stubs: &mut Stubs, old: &Entry<'_>, kind: Kind, value: &[u8]) {
+    let bytes = |kind, len| if len >= SPILL_MIN && may_spill(kind) { len } else { 0 };
+    stubs.inline_bytes += bytes(kind, value.len());
+    stubs.inline_bytes -= bytes(old.kind, old.value.len());
+}
+
+#[inline(always)]
+pub(super) fn is_spillable(dictionaries: &Dictionaries, kind: Kind, value: &[u8]) -> bool {
     value.len() >= SPILL_MIN
-        && match kind {
-            Kind::Bytes | Kind::RawBytes => true,
-            Kind::Compressed => Kind::inside(dictionaries.view(value)) == Kind::Bytes,
-            _ => false,
-        }
+        && may_spill(match kind {
+            Kind::Compressed => Kind::inside(dictionaries.view(value)),
+            _ => kind,
+        })
 }

@@ -258,7 +258,7 @@ impl Db {
 
     /// The type of an entry's value, which may be cold.
     pub fn type_of(&self, entry: &Entry<'_>) -> Type {
-        self.stored(entry).map_or_else(|stub| Kind::of_stub(stub).plain_type(), Stored::type_of)
+        self.stored(entry).map_or_else(crate::cold::form::type_of, Stored::type_of)
     }
 
     /// Like [`Db::hot`], as a string; `None` when it is of another type.
@@ -581,6 +581,7 @@ impl Db {
         let old_size = entry.bytes.len();
         let size = parts.size();
         if Arena::usable(old_size) == Arena::usable(size) {
+            counts::edit(&mut self.stubs, &entry, kind, bytes);
             replace_value(self.arena.bytes_mut(block), kind, bytes);
         } else {
             self.rewrite_value(slot, kind, bytes);
@@ -597,6 +598,7 @@ impl Db {
         let expiry = entry.expiry;
         let old_size = entry.bytes.len();
         let is_blessed = entry.is_blessed();
+        counts::edit(&mut self.stubs, &entry, kind, bytes);
         let parts = Parts { kind, access, key: &key, expiry, value: bytes, mark: self.mark };
         let fresh = self.arena.alloc(parts.size());
         parts.write(self.arena.bytes_mut(fresh));

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ochre_cold::Hold;
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::{Remains, Step};
 use ochre_types::table::{EntryRef, Stretch, prefetch};
@@ -108,6 +109,23 @@ impl Db {
         }
         // An aborted snapshot marks its entries too: the next cut needs all marks to agree.
         set_mark(self.arena.bytes_mut(block), self.mark);
+    }
+
+    /// Gives `take` the entry whose stub has this address, with its database, if the snapshot still needs it.
+    pub(crate) fn claim<R>(
+        &mut self,
+        hash: u64,
+        address: u64,
+        take: impl FnOnce(DbIndex, &Entry<'_>, Hold) -> R,
+    ) -> Option<R> {
+        let db = self.walked_as()?;
+        let (block, stub) = self.find_stub(hash, address)?;
+        if mark_of(self.block_of(block)) == self.mark {
+            return None;
+        }
+        let taken = take(db, &self.entry_of(block), self.hold_captured(stub));
+        set_mark(self.arena.bytes_mut(Ref::from_raw(block)), self.mark);
+        Some(taken)
     }
 
     /// Copies a few more pages or large values into the snapshot. Returns the next memory range, or

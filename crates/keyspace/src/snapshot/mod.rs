@@ -7,6 +7,7 @@
 //! - a change to an entry of the cut (write, edit, removal: the mutators of [`crate::db::Db`])
 //!   captures it first and sets its mark;
 //! - a new entry gets the current mark, so it is not part of the snapshot;
+//! - cold values are claimed in the order of the disk ([`Walker::claim`]), as far as that finds them;
 //! - the snapshot thread scans each arena, a few pages per lock acquisition, and captures the
 //!   unchanged entries; compaction is suspended, so uncaptured entries do not move;
 //! - a flushed database is kept as an orphan until it has been scanned.
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ochre_base::clock::Ticks;
 use ochre_base::memory::Working;
-use ochre_cold::Hold;
+use ochre_cold::{Hold, Record};
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::Part;
 use ochre_types::value::Value;
@@ -200,6 +201,30 @@ impl Turn<'_> {
 }
 
 impl Walker {
+    /// Gives `take` the entry whose stub refers to `record`, if the snapshot still needs it. The entry then counts as
+    /// captured. Any thread may call this, until [`Walker::walk`] begins.
+    pub fn claim<R>(
+        &self,
+        shards: &Shards,
+        record: &Record<'_>,
+        take: impl Fn(DbIndex, &Entry<'_>, Hold) -> R,
+    ) -> Option<R> {
+        shards.visit_walking(shards.of(record.hash), |shard| {
+            shard.dbs_mut().find_map(|(_, db)| db.claim(record.hash, record.address, &take))
+        })
+    }
+
+    /// Copies the keys that writers have opened so far, whose old values take memory until then. `between` runs as in
+    /// [`Walker::walk`], and at least once.
+    pub fn close_open_keys(&self, shards: &Shards, mut between: impl FnMut()) {
+        let holds = LockTimes::default();
+        let step = Some(Working::begin());
+        let mut turn =
+            Turn { shards, clock_ns: &|| Ticks::ZERO, between: &mut between, holds, step };
+        shards.ids().for_each(|id| self.close_keys(id, &mut turn));
+        turn.end_step();
+    }
+
     /// Copies all remaining entries into the snapshot. `between` runs between lock acquisitions,
     /// with no lock held. `clock_ns` measures lock hold times.
     pub fn walk(

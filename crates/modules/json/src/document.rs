@@ -24,12 +24,13 @@ use crate::precision::Precision;
 use crate::{parse, print};
 
 /// The type of documents.
-pub(crate) static TYPE: ModuleType = ModuleType {
+pub static TYPE: ModuleType = ModuleType {
     name: "ReJSON-RL",
     encoding: "raw",
     rdb: RdbName { name: "ReJSON-RL", version: 3 },
     is_portable: true,
     load,
+    from_flat: Some(|bytes| Box::new(Json::new(bytes.to_vec()).expect("it was a document"))),
 };
 
 /// Largest document in bytes, whatever the configuration. Offsets have 32 bits.
@@ -325,6 +326,15 @@ impl ModuleValue for Json {
     fn save_in_pieces(&self, put: &mut dyn FnMut(&[u8])) -> bool {
         print::in_pieces(self.root(), put);
         true
+    }
+
+    fn flat(&self) -> Cow<'_, [u8]> {
+        if self.directory.as_ref().is_none_or(|it| it.padding() == 0) {
+            return Cow::Borrowed(&self.bytes);
+        }
+        let mut unpadded = Vec::with_capacity(self.bytes.len());
+        Node::root(&self.bytes).copy_unpadded(&mut unpadded);
+        unpadded.into()
     }
 
     fn defrag(&mut self, _: &mut Cursor, step: &mut Defrag<'_>) -> Progress {

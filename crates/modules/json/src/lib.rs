@@ -21,7 +21,7 @@ pub mod print;
 #[cfg(test)]
 mod tests;
 
-pub use document::Json;
+pub use document::{Json, TYPE};
 use ochre_command::module::Module;
 
 /// The registration of the JSON module.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ochre_base::clock::{Ticks, UnixTime};
 use ochre_base::token::{self, Deadline};
 use ochre_command::{Ctx, Data, Key, Result};
+use ochre_keyspace::cold::Reader;
 use ochre_keyspace::shard::Shard;
 
 use crate::contents::{Contents, Version};
@@ -23,7 +24,7 @@ use crate::query::{Query, Timer};
 use crate::queue::Place;
 use crate::schema::Selector;
 use crate::service::{Search, await_detached};
-use crate::source::{Fields, Source};
+use crate::source::{Fields, Source, Unread};
 
 /// Results whose documents are in memory at a time.
 pub(crate) const CHUNK: usize = 1024;
@@ -149,43 +150,49 @@ impl Request {
         data: &mut Data<'_>,
         hits: Vec<Hit>,
         selectors: Option<&[Selector]>,
-    ) -> Vec<(Hit, Source)> {
+    ) -> Result<Vec<(Hit, Source)>> {
         let schema = &*self.definition.schema;
         let wanted = selectors.map_or(Fields::all(schema), |it| Fields::only(schema, it.iter()));
         let checked = selectors.map_or(Fields::all(schema), |it| Fields::indexed(schema, it));
         let now = data.env.expiry_now;
-        let copy = |shard: &Shard, key: Key<'_>, as_of: Option<Place>| {
-            let copy = |fields| Source::copy(shard.db(0), key, fields, now, now);
+        let copy = |shard: &Shard, key: Key<'_>, as_of: Option<Place>, reader: &mut Reader| {
+            let mut copy = |fields| Source::copy(shard.db(0), key, fields, [now; 2], reader);
             let is_unwritten =
                 as_of.is_some_and(|it| self.index.queue.is_unwritten_since(it, key.name));
-            match is_unwritten.then(|| copy(&wanted)).flatten() {
+            Ok(match if is_unwritten { copy(&wanted)? } else { None } {
                 // A field expires without a write.
                 Some(source) if !source.has_field_ttls => Copy::Unchanged(source),
-                _ => copy(&checked).map_or(Copy::Gone, Copy::Doubtful),
-            }
+                _ => copy(&checked)?.map_or(Copy::Gone, Copy::Doubtful),
+            })
         };
 
         let shards = data.env.shards;
         let mut keys = Vec::from_iter(hits.iter().map(|hit| Key::new(&hit.key)).enumerate());
         keys.sort_unstable_by_key(|(_, key)| shards.of(key.hash));
         let mut copies = Vec::from_iter(hits.iter().map(|_| Copy::Gone));
+        let mut reader = Reader::default();
         while !keys.is_empty() {
-            let mut detached = Vec::new();
+            let mut later = Vec::new();
             for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
                 data.with_shard(shards.of(group[0].1.hash), |shard| {
                     for &(at, key) in group.iter().take_while(|_| token::should_continue(100)) {
-                        if shard.misses(key.hash) {
-                            detached.push((at, key));
-                        } else {
-                            copies[at] = copy(shard, key, hits[at].as_of);
+                        let is_here = !shard.misses(key.hash);
+                        match is_here.then(|| copy(shard, key, hits[at].as_of, &mut reader)) {
+                            Some(Ok(copy)) => copies[at] = copy,
+                            Some(Err(Unread::Failed(error))) => return Err(error),
+                            Some(Err(Unread::Cold)) | None => later.push((at, key)),
                         }
                     }
-                });
+                    Ok(())
+                })?;
             }
-            if !detached.is_empty() && !await_detached(&self.index) {
+
+            if reader.is_due() {
+                self.index.stall(|| reader.read(shards))?;
+            } else if !later.is_empty() && !await_detached(&self.index) {
                 break;
             }
-            keys = detached;
+            keys = later;
         }
 
         let current = hits.into_iter().zip(copies).filter_map(|(hit, copy)| match copy {
@@ -196,7 +203,7 @@ impl Request {
             }
             Copy::Doubtful(source) => Some((self.match_again(hit, &source)?, source)),
         });
-        current.collect()
+        Ok(current.collect())
     }
 
     /// Checks whether a changed document still matches. The hit keeps its old score, which depends

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use ochre_base::clock::{AtomicTime, SteadyTime, UnixTime};
 use ochre_base::token;
 use ochre_command::Key;
+use ochre_keyspace::cold::{ReadError, Reader};
 use ochre_keyspace::shard::Shard;
 use ochre_os::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use ochre_vector::index::LinkPlan;
@@ -24,7 +25,7 @@ use crate::contents::{Contents, Version};
 use crate::queue::{Claim, Place, Queue};
 use crate::scan::Scan;
 use crate::schema::Schema;
-use crate::source::{Fields, Source};
+use crate::source::{Fields, Source, Unread};
 
 /// The start time that marks a temporary index's timer as stopped.
 const STOPPED: SteadyTime = SteadyTime::MIN;
@@ -78,7 +79,7 @@ pub(crate) struct Copied {
     claim: Claim,
     definition: Definition,
     /// `None` if the key is gone, or has another type.
-    source: Option<Source>,
+    source: Result<Option<Source>, ReadError>,
 }
 
 /// The reason why a waiting key was not copied.
@@ -88,6 +89,10 @@ pub(crate) enum NoCopy {
     Taken,
     /// A slow command has taken it out of its shard.
     Detached,
+    /// Its value is on the disk, and the reader has not got it.
+    Cold,
+    /// The disk has not answered in time.
+    Late,
 }
 
 /// The state of one key, ready to be applied.
@@ -297,16 +302,29 @@ impl Index {
     }
 
     /// Copies a waiting key from its shard. [`Index::analyse`] must follow.
-    pub(crate) fn copy(&self, shard: &Shard, place: Place, key: Key<'_>) -> Result<Copied, NoCopy> {
+    pub(crate) fn copy(
+        &self,
+        shard: &Shard,
+        place: Place,
+        key: Key<'_>,
+        reader: &mut Reader,
+    ) -> Result<Copied, NoCopy> {
         if shard.misses(key.hash) {
             return Err(NoCopy::Detached);
         }
         let definition = self.definition();
         let fields = Fields::indexed(&definition.schema, &[]);
         // Expired keys count until they are deleted.
-        let source =
-            Source::copy(shard.db(0), key, &fields, UnixTime::ZERO, self.fields_now.load(SeqCst));
-        let claim = self.queue.claim(place, key.hash, source.as_ref().map_or(0, Source::len));
+        let times = [UnixTime::ZERO, self.fields_now.load(SeqCst)];
+        let source = match Source::copy(shard.db(0), key, &fields, times, reader) {
+            Ok(source) => Ok(source),
+            Err(Unread::Failed(ReadError::Damaged)) => Err(ReadError::Damaged),
+            // A disk that is only late must not cost the index a document.
+            Err(Unread::Failed(_)) => return Err(NoCopy::Late),
+            Err(Unread::Cold) => return Err(NoCopy::Cold),
+        };
+        let bytes = source.as_ref().map_or(0, |it| it.as_ref().map_or(0, Source::len));
+        let claim = self.queue.claim(place, key.hash, bytes);
         Ok(Copied { claim: claim.ok_or(NoCopy::Taken)?, definition, source })
     }
 
@@ -314,8 +332,9 @@ impl Index {
     pub(crate) fn analyse(&self, name: &[u8], copied: Copied) -> (Claim, Change) {
         let Copied { claim, definition, source } = copied;
         let mut version = Version { write: claim.write, ..Version::default() };
-        let Some(source) = source else {
-            let progress = Progress::Done(Outcome::Absent);
+        let Ok(Some(source)) = source else {
+            let failed = |error: ReadError| Outcome::Failed((0, error.to_string()));
+            let progress = Progress::Done(source.err().map_or(Outcome::Absent, failed));
             return (claim, Change { version, field_expiry: None, progress });
         };
 

@@ -20,6 +20,7 @@ use ochre_command::module::{Service, Work};
 use ochre_command::server::Server;
 use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Data, Key};
+use ochre_keyspace::cold::Reader;
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::shard::Shard;
 use ochre_os::sync::{Mutex, RwLock};
@@ -126,7 +127,7 @@ impl Search {
     /// Drops an index, and logs that. The caller holds all shards.
     ///
     /// Each deletion of a document is logged too, because a replica's index may have other keys.
-    /// Fails without a change if memory is too full to find the documents.
+    /// Fails without a change if memory is too full to find the documents, or the disk does not answer.
     pub(crate) fn drop_index(
         &self,
         data: &mut Data<'_>,
@@ -152,7 +153,7 @@ impl Search {
         index: &Index,
     ) -> Result<Vec<Arc<[u8]>>, Stop> {
         self.continue_scan(data, index, &|| true)?;
-        self.refresh_writes(data, index);
+        reach_writes(data, index)?;
         Ok(index.read().keys().cloned().collect())
     }
 
@@ -169,23 +170,10 @@ impl Search {
 
     /// Like [`Search::refresh`], but leaves the scan to others.
     pub(crate) fn refresh_writes(&self, data: &mut Data<'_>, index: &Index) -> Place {
-        let now = data.env.expiry_now;
-        index.fields_now.fetch_max(now, SeqCst);
-        // The goal is fixed now, so later writes cannot keep the caller here.
-        let goal = index.queue.goal(Origin::Write);
-        catch_up(data, index, goal, &|| true);
-        // Keys are copied at `now` or later from here on, so one more round is enough.
-        let due = index.read().expiring.due(now);
-        for name in &due {
-            index.queue.note_expiry(name);
-        }
-        if !due.is_empty() {
-            catch_up(data, index, index.queue.goal(Origin::Write), &|| true);
-        }
-        if index.is_congested() {
-            index.apply();
-        }
-        goal
+        reach_writes(data, index).unwrap_or_else(|reason| {
+            token::stop(reason);
+            index.queue.goal(Origin::Write)
+        })
     }
 
     /// Works on the scan of an index, for as long as `should_continue` holds. Fails if memory is full, or if
@@ -207,7 +195,7 @@ impl Search {
             if let Some(id) = index.scan.next_shard() {
                 data.with_shard(id, |shard| self.scan(index, id, shard));
             }
-            catch_up(data, index, index.queue.goal(Origin::Scan), should_continue);
+            catch_up(data, index, index.queue.goal(Origin::Scan), should_continue)?;
         }
         Ok(())
     }
@@ -280,14 +268,31 @@ pub(crate) fn delete_keys(data: &mut Data<'_>, names: &[Arc<[u8]>]) {
 
 /// Analyses some waiting keys, except those of busy shards. Returns whether there were any.
 fn analyse_batch(index: &Index, shards: &Shards) -> bool {
-    let mut results = Vec::new();
-    for (place, name) in index.queue.next_batch(STEP_KEYS) {
-        let key = Key::new(&name);
-        let copied = shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key));
-        let Ok(Ok(copied)) = copied else { continue };
+    let mut reader = Reader::default();
+    let mut keys = index.queue.next_batch(STEP_KEYS);
+    let has_worked = analyse_hot(index, shards, &mut keys, &mut reader);
+    // The keys of a failed read stay in the queue.
+    let has_read = reader.is_due() && reader.read(shards).is_ok();
+    (has_read && analyse_hot(index, shards, &mut keys, &mut reader)) || has_worked
+}
 
-        results.push(index.analyse(&name, copied));
+/// Like [`analyse_batch`], without a wait for the disk. Only the keys that need one stay in `keys`.
+fn analyse_hot(
+    index: &Index,
+    shards: &Shards,
+    keys: &mut Vec<(Place, Arc<[u8]>)>,
+    reader: &mut Reader,
+) -> bool {
+    let mut results = Vec::new();
+    for (place, name) in std::mem::take(keys) {
+        let key = Key::new(&name);
+        match shards.visit_soon(shards.of(key.hash), |it| index.copy(it, place, key, reader)) {
+            Ok(Ok(copied)) => results.push(index.analyse(&name, copied)),
+            Ok(Err(NoCopy::Cold)) => keys.push((place, name)),
+            Ok(Err(NoCopy::Taken | NoCopy::Detached | NoCopy::Late)) | Err(_) => {}
+        }
         if results.last().is_some_and(|(claim, _)| claim.has_filled_queue) {
+            keys.clear();
             break;
         }
     }
@@ -313,29 +318,65 @@ fn must_pause_scan(index: &Index, server: &dyn Server) -> bool {
     must_pause
 }
 
+/// Indexes the keys that have been written, and the hashes whose fields have expired. Returns that goal.
+fn reach_writes(data: &mut Data<'_>, index: &Index) -> Result<Place, Stop> {
+    let now = data.env.expiry_now;
+    index.fields_now.fetch_max(now, SeqCst);
+    // The goal is fixed now, so later writes cannot keep the caller here.
+    let goal = index.queue.goal(Origin::Write);
+    catch_up(data, index, goal, &|| true)?;
+    // Keys are copied at `now` or later from here on, so one more round is enough.
+    let due = index.read().expiring.due(now);
+    for name in &due {
+        index.queue.note_expiry(name);
+    }
+    if !due.is_empty() {
+        catch_up(data, index, index.queue.goal(Origin::Write), &|| true)?;
+    }
+    if index.is_congested() {
+        index.apply();
+    }
+    Ok(goal)
+}
+
 /// Indexes the keys of a goal, for as long as `should_continue` holds and the command is not stopped.
-fn catch_up(data: &mut Data<'_>, index: &Index, goal: Place, should_continue: &dyn Fn() -> bool) {
+/// Fails if a cold one cannot be read now.
+fn catch_up(
+    data: &mut Data<'_>,
+    index: &Index,
+    goal: Place,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<(), Stop> {
     let server = data.env.server;
+    let shards = data.env.shards;
+    let mut reader = Reader::default();
     while let Some(step) = index.queue.next_step(goal) {
         let began_ns = server.ticks_ns();
         match step {
             Step::Apply => index.apply(),
             Step::Copy(..) if !should_continue() || !token::should_continue(1000) => {
-                return index.apply();
+                index.apply();
+                break;
             }
             Step::Copy(place, name) => {
                 let key = Key::new(&name);
-                let id = data.env.shards.of(key.hash);
-                match data.with_shard(id, |shard| index.copy(shard, place, key)) {
+                let copy = |shard: &mut Shard| index.copy(shard, place, key, &mut reader);
+                match data.with_shard(shards.of(key.hash), copy) {
                     Ok(copied) => index.queue.complete([index.analyse(&name, copied)]),
                     Err(NoCopy::Taken) => {}
+                    Err(NoCopy::Cold) => {
+                        index.stall(|| reader.read(shards)).map_err(|_no_memory| Stop::Budget)?;
+                        continue;
+                    }
+                    Err(NoCopy::Late) => return Err(Stop::Disk),
                     Err(NoCopy::Detached) if await_detached(index) => continue,
-                    Err(NoCopy::Detached) => return,
+                    Err(NoCopy::Detached) => break,
                 }
             }
         }
         index.gauges.indexing_ns.fetch_add(server.ticks_ns() - began_ns, SeqCst);
     }
+    Ok(())
 }
 
 /// Lets a query wait a little for a key that a slow command has taken out of its shard. Returns false

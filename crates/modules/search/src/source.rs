@@ -11,8 +11,9 @@ use ochre_command::module::value_as;
 use ochre_command::outcome::Result;
 use ochre_json::node::{Kind, Node};
 use ochre_json::{Json, print};
-use ochre_keyspace::db::Db;
-use ochre_keyspace::db::TextBuffer;
+use ochre_keyspace::cold::{ReadError, Reader};
+use ochre_keyspace::db::{Db, Stored, TextBuffer};
+use ochre_types::value::Type;
 
 use crate::schema::{KEY, Schema, Selector};
 use crate::text::Language;
@@ -37,6 +38,14 @@ enum Content {
 }
 
 type Bytes = Box<[u8]>;
+
+/// The reason why a document that is on the disk was not copied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Unread {
+    /// The caller must let its [`Reader`] read, and copy again.
+    Cold,
+    Failed(ReadError),
+}
 
 /// The type of key to copy, and of a hash the fields.
 #[derive(Debug)]
@@ -78,17 +87,25 @@ impl Source {
         db: &Db,
         key: Key<'_>,
         wanted: &Fields<'_>,
-        now: UnixTime,
+        [now, fields_now]: [UnixTime; 2],
+        reader: &mut Reader,
+    ) -> std::result::Result<Option<Self>, Unread> {
+        let wanted_type = if wanted.is_json { Type::Module(&ochre_json::TYPE) } else { Type::Hash };
+        let entry = db.find(key).map(|slot| db.entry(slot));
+        let Some(entry) = entry.filter(|it| it.is_live(now) && db.type_of(it) == wanted_type)
+        else {
+            return Ok(None);
+        };
+        let copy = |stored: Stored<'_>| Self::of(stored, entry.expiry, wanted, fields_now);
+        reader.with_stored(db, &entry, copy).ok_or(Unread::Cold)?.map_err(Unread::Failed)
+    }
+
+    fn of(
+        stored: Stored<'_>,
+        expiry: Option<UnixTime>,
+        wanted: &Fields<'_>,
         fields_now: UnixTime,
     ) -> Option<Self> {
-        let entry = db.entry(db.find(key)?);
-        if !entry.is_live(now) {
-            return None;
-        }
-
-        // Only a string can be cold.
-        let stored = db.stored(&entry).ok()?;
-        let expiry = entry.expiry;
         if wanted.is_json {
             return Some(Self {
                 content: Content::Json(value_as::<Json>(stored).ok()?.clone()),

@@ -20,6 +20,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     rdb: RdbName { name: "trietype0", version: 1 },
     is_portable: true,
     load,
+    from_flat: None,
 };
 
 /// The score of a text that equals the prefix.

@@ -24,6 +24,7 @@ pub(crate) static SERIES: ModuleType = ModuleType {
     rdb: RdbName { name: "TSDB-TYPE", version: 8 },
     is_portable: true,
     load: |next| Ok(Box::new(payload::load(next)?)),
+    from_flat: None,
 };
 
 /// The type of a series with a rule that counts NaN. Redis Stack crashes when it loads such a rule,

@@ -1,7 +1,7 @@
 //! The file of `maxdisk`.
 
 use super::Severity::{Action, Look};
-use super::{Advice, Evidence};
+use super::{Advice, DAY_S, Evidence, HOUR_S};
 use crate::phrase;
 use crate::report::Field;
 use crate::words::{count, size};
@@ -31,4 +31,47 @@ pub(super) fn cold_file(evidence: &Evidence<'_>) -> Option<Advice> {
         let detail = phrase!("The log has the reason. Check the disk, and restart the server.");
         advice(Look, title, detail)
     })
+}
+
+/// Reports a use of the disk that costs more than it should: reads under locks, slow reads, and wear.
+pub(super) fn cold_load(evidence: &Evidence<'_>) -> Option<Advice> {
+    /// Number of reads from which their figures count.
+    const MANY: f64 = 1000.0;
+    /// The mean wait for a value from which the disk is no SSD, or is saturated, in microseconds.
+    const SLOW_US: f64 = 2000.0;
+    const TERABYTE: f64 = 1e12;
+
+    let report = evidence.report;
+    let advice = |title, detail| Some(Advice::new(Look, title, detail, "overview".into()));
+    let reads = report.number(Field::COLD_READS);
+    let in_place = report.number(Field::COLD_READS_IN_PLACE);
+    if in_place >= MANY.max(reads / 20.0) && report.text(Field::ROLE) == "master" {
+        let title =
+            phrase!("{0} cold values were read while other clients waited", count(in_place as u64));
+        let detail = phrase!(
+            "A script uses keys that it has not declared, or SORT has a pattern. Declare those keys, or BLESS them."
+        );
+        return advice(title, detail);
+    }
+
+    let mean_us = report.number(Field::COLD_READ_USEC) / reads.max(1.0);
+    if reads >= 100.0 * MANY && mean_us > SLOW_US {
+        let title = phrase!("A cold value takes {0} ms to read", count((mean_us / 1000.0) as u64));
+        return advice(title, phrase!("Give the server a faster disk, or more memory."));
+    }
+
+    let uptime_s = report.number(Field::UPTIME_IN_SECONDS);
+    let written =
+        report.number(Field::COLD_SPILLED_BYTES) + report.number(Field::COLD_COMPACTED_BYTES);
+    let daily = written * DAY_S / uptime_s.max(1.0);
+    if uptime_s < 6.0 * HOUR_S as f64 || daily < TERABYTE.max(report.number(Field::MAXDISK)) {
+        return None;
+    }
+    let title = phrase!("The file of maxdisk gets {0} of writes a day", size(daily));
+    advice(
+        title,
+        phrase!(
+            "Compare that with the endurance of the SSD. A higher maxmemory or maxdisk lowers it."
+        ),
+    )
 }

@@ -109,6 +109,7 @@ const RULES: &[(&str, Rule)] = &[
     ("no-maxmemory", memory::no_maxmemory),
     ("overhead", memory::overhead),
     ("cold-file", disk::cold_file),
+    ("cold-load", disk::cold_load),
     ("fragmentation", memory::fragmentation),
     ("evictions", memory::evictions),
     ("latency", load::latency),

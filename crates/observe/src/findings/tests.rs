@@ -151,6 +151,22 @@ fn with_maxdisk_only_what_cannot_spill_fills_the_memory_and_the_file_is_watched(
 }
 
 #[test]
+fn reads_under_locks_a_slow_disk_and_its_wear_are_worth_a_look() {
+    let in_place =
+        |count: i64| with_fields!(ROLE: "master", COLD_READS: 40_000, COLD_READS_IN_PLACE: count);
+    assert_eq!(in_place(1999), "");
+    assert!(in_place(2000).ends_with("cold values were read while other clients waited"));
+
+    let waits = |us: i64| with_fields!(COLD_READS: 100_000, COLD_READ_USEC: 100_000 * us);
+    assert_eq!([waits(2000), waits(5000)], ["", "A cold value takes 5 ms to read"]);
+
+    let wear =
+        |seconds: i64| with_fields!(UPTIME_IN_SECONDS: seconds, COLD_SPILLED_BYTES: 1_i64 << 41);
+    assert_eq!([wear(600), wear(864_000)], ["", ""]);
+    assert!(wear(86_400).starts_with("The file of maxdisk gets 2"));
+}
+
+#[test]
 fn latency_spikes_cache_misses_and_uneven_loops_are_reported() {
     fn spike(it: &mut Sample, bucket: usize) {
         if (6000..6120).contains(&it.end_s) {

@@ -72,7 +72,8 @@ impl Context {
         let accepted = accepted.max(0) as usize;
         let mut ended = 0;
         while ended < accepted {
-            let (left, no_timeout) = (accepted - ended, 0_usize);
+            let left = accepted - ended;
+            let no_timeout = 0_usize;
             let into = events[ended..].as_mut_ptr();
             // SAFETY: the kernel writes at most `left` events, and the caller passes at most `DEPTH` reads.
             match unsafe { syscall(SYS_io_getevents, self.0, left, left, into, no_timeout) } {

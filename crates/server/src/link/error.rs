@@ -18,6 +18,8 @@ pub(super) enum LinkError {
     Silent,
     #[error("writes were left out for lack of memory, so they are fetched again")]
     Gap,
+    #[error("the file for the primary's stream in cold-dir has failed: {}", reason(.0))]
+    Spool(#[source] io::Error),
     #[error("a write of the group has failed on this node")]
     Diverged,
     #[error("this node's ID in its group has changed")]

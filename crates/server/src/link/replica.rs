@@ -411,8 +411,17 @@ impl LinkThread {
     }
 }
 
-/// The memory that this replica has for the stream during a full synchronization.
+/// The room that this replica has for the stream during a full synchronization.
 fn stream_offer(settings: &Settings) -> Offer {
+    // With `maxdisk` the stream goes to a file. The snapshot and the AOF may need the same disk.
+    if settings.maxdisk > 0
+        && let Ok(space) = ochre_disk::space(&settings.cold_dir)
+    {
+        let wanted = settings.replica.full_sync_buffer_bytes;
+        let limit = if wanted > 0 { wanted } else { space.free / 4 };
+        return Offer { limit, room: u64::MAX };
+    }
+
     // The old data stays during the transfer. With `swapdb` it also stays during the load.
     // A frame cannot be refused later. So half is left for the safety copy, the trial and the file's pages.
     ledger::measure();

@@ -15,21 +15,23 @@
 //! For the same reason, a module's value is written part by part. A JSON document or a filter's table is
 //! one part, and is copied whole.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::UnixTime;
 use ochre_base::ledger::{self, Held, Room, holder};
-use ochre_cold::{Hold, ReadError, Stub};
+use ochre_cold::{Hold, ReadError, Scan, Stub};
 use ochre_families::dump::value_ref;
-use ochre_keyspace::cold::Unreadable;
+use ochre_keyspace::cold::{Unreadable, form};
 use ochre_keyspace::compression::Pinned;
 use ochre_keyspace::db::{Stored, TextBuffer};
-use ochre_keyspace::entry::{Entry, Kind};
+use ochre_keyspace::entry::Entry;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::inline::packed_form;
+use ochre_keyspace::lock::Shards;
 use ochre_keyspace::shard::DbIndex;
-use ochre_keyspace::snapshot::{By, Capture, Ticket};
+use ochre_keyspace::snapshot::{By, Capture, Ticket, Walker};
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_rdb::{
     Dialect, KeyMeta, KeysEncoder, PartsEncoder, ValueRef, encode_module_key, encode_string_head,
@@ -37,7 +39,7 @@ use ochre_rdb::{
 };
 use ochre_types::arena::Page;
 use ochre_types::capture::Part;
-use ochre_types::value::Value;
+use ochre_types::value::{Type, Value};
 
 use super::Form;
 use super::copies::{Captured, ColdValue, Copies, Run, SharedValue};
@@ -350,21 +352,19 @@ impl Records {
         write: &mut impl FnMut(Encoded),
     ) {
         let fetch = batch[0].hold.store().read(batch.iter().map(|it| it.hold.stub()).collect());
-        for ColdValue { key, meta, hold } in batch {
+        for cold @ ColdValue { key, meta, hold } in batch {
             let stub = hold.stub();
             let read = fetch.clone().and_then(|it| it.get(stub).expect("the fetch has ended"));
             let mut room = None;
             match read {
-                Ok(string) if stays_in_place(string.len(), dialect, &mut room) => {
+                Ok(string)
+                    if form::type_of(stub) == Type::String
+                        && stays_in_place(string.len(), dialect, &mut room) =>
+                {
                     encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
                     piece.string = Some(string);
                 }
-                Ok(bytes) => {
-                    let mut buffer = TextBuffer::default();
-                    let value =
-                        value_ref(&Stored::Inline(Kind::of_stub(stub), &bytes), &mut buffer);
-                    self.encode_one(encoder, &mut piece.bytes, key, value, meta);
-                }
+                Ok(bytes) => self.encode_record(encoder, &mut piece.bytes, cold, &bytes),
                 Err(error) => {
                     debug_assert!(hold.has_region(), "a captured stub keeps its record");
                     self.fail_to_read(piece.db, key, stub, error);
@@ -372,6 +372,55 @@ impl Records {
             }
             piece.end_record(write);
         }
+    }
+
+    fn encode_record(
+        &self,
+        encoder: &mut KeysEncoder,
+        out: &mut Vec<u8>,
+        cold: &ColdValue,
+        bytes: &[u8],
+    ) {
+        form::with_record(cold.hold.stub(), bytes, |stored| {
+            let mut buffer = TextBuffer::default();
+            self.encode_one(encoder, out, &cold.key, value_ref(&stored, &mut buffer), &cold.meta);
+        });
+    }
+
+    /// Claims the keys of the records that `scan` has read, and appends them to `pieces`. Any thread may call it.
+    pub(super) fn encode_scanned(
+        &self,
+        shards: &Shards,
+        walker: &Walker,
+        scan: &mut Scan<'_>,
+        pieces: &mut Vec<Encoded>,
+    ) -> io::Result<()> {
+        let mut encoder = KeysEncoder::new(self.form.dialect);
+        let take = |db, entry: &Entry<'_>, hold| (db, self.cold_value(entry, hold));
+        while let Some(mut record) = scan.next_record()? {
+            let Some((db, cold)) = walker.claim(shards, &record, take) else { continue };
+            let Some(bytes) = record.open(cold.hold.stub()) else {
+                // The snapshot's thread reads it again, and reports the key if that fails too.
+                self.copies.push(db, Captured::Cold(cold), By::Change);
+                continue;
+            };
+
+            let at = pieces.iter().position(|piece| piece.db == db).unwrap_or(pieces.len());
+            pieces.extend((at == pieces.len()).then(|| Encoded::new(db)));
+            self.encode_record(&mut encoder, &mut pieces[at].bytes, &cold, bytes);
+            pieces[at].keys += 1;
+        }
+        Ok(())
+    }
+
+    /// Queues the result of [`Records::encode_scanned`] for the next [`Records::drain`]. Snapshot thread only.
+    pub(super) fn add(&self, pieces: Vec<Encoded>) {
+        self.parts().encoded.extend(pieces);
+    }
+
+    fn cold_value(&self, entry: &Entry<'_>, hold: Hold) -> ColdValue {
+        let meta = self.meta(entry.key, entry.expiry, entry.access, entry.is_blessed());
+        ColdValue { key: entry.key.into(), meta, hold }
     }
 
     /// Fails the snapshot. After a damaged value it still reads on, so that a cache learns of all such keys.
@@ -416,8 +465,7 @@ impl Capture for Records {
     }
 
     fn take_cold(&self, db: DbIndex, entry: &Entry<'_>, hold: Hold, by: By) {
-        let meta = self.meta(entry.key, entry.expiry, entry.access, entry.is_blessed());
-        self.copies.push(db, Captured::Cold(ColdValue { key: entry.key.into(), meta, hold }), by);
+        self.copies.push(db, Captured::Cold(self.cold_value(entry, hold)), by);
     }
 
     fn take_page(&self, db: DbIndex, page: &Page<'_>) {

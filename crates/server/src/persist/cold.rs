@@ -70,7 +70,8 @@ impl File {
     fn grow(&self, old: u64, settings: &Settings) -> Result<(), ColdError> {
         let dir = self.0.path().parent().map(PathBuf::from).unwrap_or_default();
         let failed = |error| ColdError::Io(dir.clone(), error);
-        let (needed, free) = (settings.maxdisk - old, disk::space(&dir).map_err(failed)?.free);
+        let needed = settings.maxdisk - old;
+        let free = disk::space(&dir).map_err(failed)?.free;
         if needed > free {
             return Err(ColdError::NoSpace { dir, needed, free });
         }
@@ -106,6 +107,11 @@ impl ColdFile {
             }
         }
         Ok(())
+    }
+
+    /// Removes the file's name, for a process that may be killed at any time. Its blocks stay until then.
+    pub(crate) fn unlink(&self) -> io::Result<()> {
+        self.0.lock().as_ref().map_or(Ok(()), |(file, _)| disk::remove(file.0.path()))
     }
 
     /// Ends the threads, and removes the file.
@@ -169,7 +175,8 @@ fn start_threads(
         instance::spawn("cold-read", move || store.serve_reads(depth))?;
     }
 
-    let (writer, compactor) = (Arc::clone(store), Arc::clone(store));
+    let writer = Arc::clone(store);
+    let compactor = Arc::clone(store);
     instance::spawn("cold-write", move || writer.write())?;
     instance::spawn("cold-compact", move || compactor.compact(&engine.shards))
 }

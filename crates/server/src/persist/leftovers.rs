@@ -15,18 +15,19 @@ use ochre_config::Settings;
 use ochre_disk::{self as disk, File, Marked};
 
 use super::aof::directory::{self, Directory};
-use super::{cold, identity};
+use super::{cold, identity, spool};
 use crate::process::{log, reason, temporary};
 
 /// The names of snapshots that may be the best copy of the data, without their marks.
 const SNAPSHOTS: [&str; 2] = ["temp.rdb", "temp-backup.rdb"];
 /// The names of the other temporary data files, without their marks.
-const OTHERS: [&str; 5] = [
+const OTHERS: [&str; 6] = [
     "temp-rewriteaof.aof",
     "temp-rewriteaof.rdb",
     "temp-received.rdb",
     "temp-sync.rdb",
     cold::NAME,
+    spool::NAME,
 ];
 
 /// Removes the leftovers of the data files. Call it before the load. Returns the complete snapshots
@@ -37,6 +38,7 @@ pub(crate) fn remove(settings: &Settings) -> Vec<PathBuf> {
 
     if settings.cold_dir != settings.dir {
         remove_marked(&settings.cold_dir, cold::NAME);
+        remove_marked(&settings.cold_dir, spool::NAME);
     }
     remove_beside(&settings.dir.join(identity::NAME));
     remove_beside(&settings.cluster.config_file);

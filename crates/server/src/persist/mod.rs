@@ -3,6 +3,7 @@
 //! - [`aof`]: the append-only file;
 //! - [`capture`]: encoding captured entries as RDB records;
 //! - [`copies`]: the queues of captured entries;
+//! - [`sweep`]: the cold values of a snapshot, in the order of the disk;
 //! - [`save`]: writing the RDB file atomically;
 //! - [`sync`]: a snapshot for a replica;
 //! - [`load`]: RDB loading;
@@ -14,6 +15,7 @@
 //! - [`leftovers`]: the temporary files of killed servers;
 //! - [`backup`]: scheduled backups;
 //! - [`received`]: files that another server sends;
+//! - [`spool`]: the stream that comes beside a snapshot, in a file;
 //! - [`resume`]: the replication history of the loaded data;
 //! - [`restore`]: fetching a backup when the server starts without data.
 
@@ -37,6 +39,8 @@ pub(crate) mod resume;
 pub(crate) mod safety_copies;
 pub(crate) mod save;
 mod share;
+pub(crate) mod spool;
+mod sweep;
 pub(crate) mod sync;
 
 use ochre_base::backlen::Backlen;

@@ -34,7 +34,7 @@ use super::aof::command_base;
 use super::capture::{Encoded, Records};
 use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, SHARD_FIELD};
 use super::share::Share;
-use super::{Form, Reader, aof, modes};
+use super::{Form, Reader, aof, modes, sweep};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason, temporary, unfinished_snapshot};
 
@@ -402,7 +402,7 @@ impl Cut {
         let mut share = Share::new(&self.clock);
         let log_start = engine.log.end();
 
-        let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {
+        let mut step = || {
             if engine.saves.is_cancelled() {
                 records.give_up();
             }
@@ -434,7 +434,9 @@ impl Cut {
             if result.is_err() {
                 records.give_up();
             }
-        });
+        };
+        sweep::run(engine, &self.walker, records, self.rests, &mut step);
+        let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), step);
 
         log::debug(&format!(
             "Snapshot: cut took {} us; shard locks held {} times, {} us in total, longest {} us, \
@@ -670,6 +672,8 @@ pub(crate) fn before_end(engine: &'static Engine, how: LastSave) -> bool {
 pub(crate) fn when_due(engine: &'static Engine, now_s: SteadySecond) -> Option<Claim> {
     /// Seconds after a failed save during which save points are ignored.
     const REST_S: i64 = 5;
+    /// With `maxdisk`, they are also ignored for so many times the length of the last save.
+    const REST_FACTOR: i64 = 9;
 
     let saves = &engine.saves;
     let state = saves.state();
@@ -693,6 +697,10 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: SteadySecond) -> Option<C
         return None;
     }
     let age_s = now_s - state.last_s;
+    // The default points would keep a large file of `maxdisk` busy without a break.
+    if engine.shards.cold.store().is_some() && age_s < REST_FACTOR * state.took_s.unwrap_or(0) {
+        return None;
+    }
     let point = points.iter().find(|point| dirty >= point.changes && age_s > point.seconds)?;
 
     let claim = saves.try_claim(Work::BackgroundSave, now_s)?;

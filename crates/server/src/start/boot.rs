@@ -144,6 +144,8 @@ fn extract(args: &[OsString]) -> anyhow::Result<ExitCode> {
     let settings = Settings::of(&config);
     let parts = running::assemble(config, &settings, &Manager::Nobody, false)?;
     undo::exit_before_memory_ends()?;
+    parts.host.cold.follow(parts.engine, &settings)?;
+    parts.host.cold.unlink()?;
     // The server has run without each write that fails here.
     parts.engine.loading.set_skips_unloadable(true);
     aof::extract::run(parts.engine, dir.as_ref())?;

@@ -92,6 +92,16 @@ impl List {
         list
     }
 
+    /// Creates a "quicklist" from the result of [`List::pages`].
+    pub(crate) fn from_pages(pages: impl Iterator<Item = Vec<u8>>) -> Self {
+        let mut list = Self { quick: true, ..Self::new() };
+        for node in pages.map(Node::from_packed) {
+            list.len += node.count();
+            list.pages.insert(list.pages.len(), node);
+        }
+        list
+    }
+
     /// The elements as one packed sequence, when they are in one page.
     #[inline]
     pub fn as_packed(&self) -> Option<&[u8]> {

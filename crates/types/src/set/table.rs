@@ -121,7 +121,7 @@ impl SetTable {
 
     /// Adds the canonical `entry`. Returns false if it is already present.
     #[inline]
-    pub(super) fn insert(&mut self, entry: Entry<'_>) -> bool {
+    pub(crate) fn insert(&mut self, entry: Entry<'_>) -> bool {
         if let Some(value) = small_integer(entry) {
             let hash = hash_integer(value);
             if self.integer_slot(hash, value).is_some() {

@@ -51,7 +51,14 @@ fn reserve(bytes: usize) -> Result<(), TooLarge> {
 type Load = fn(NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt>;
 
 const fn sketch_type(name: &'static str, version: u16, load: Load) -> ModuleType {
-    ModuleType { name, encoding: "raw", rdb: RdbName { name, version }, is_portable: true, load }
+    ModuleType {
+        name,
+        encoding: "raw",
+        rdb: RdbName { name, version },
+        is_portable: true,
+        load,
+        from_flat: None,
+    }
 }
 
 /// The type of Bloom filters.

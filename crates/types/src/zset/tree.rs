@@ -239,7 +239,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     }
 
     /// Appends a new member that sorts after all existing ones, without comparisons.
-    pub(super) fn push(&mut self, score: f64, member: &[u8]) {
+    pub(crate) fn push(&mut self, score: f64, member: &[u8]) {
         debug_assert!(!self.capture.is_on(), "only a set that is being built is pushed to");
         let at = self.store(score, member);
         let Self { tree, members, arena, .. } = self;

@@ -14,7 +14,7 @@
 //! The commit appends the window's bytes to the log, and then releases the lanes' pushes in the stream's order.
 //!
 //! **A window never waits.** If a slow command runs, memory is critical, or a client has waited twice, its commands run
-//! on this thread alone, beside the clients. So they do if they write a key that a client is blocked on.
+//! on this thread alone, beside the clients. So they do if they write a key that a client is blocked on, or a cold one.
 //!
 //! **Only if it pays.** A lane gets a copy of its commands, and the window waits for the last lane. With large
 //! values or without a free core, that takes longer than this thread alone would. So each window is timed.
@@ -135,6 +135,7 @@ impl ParallelApply {
             && cx.session.claim.is_none()
             && !ledger::calls_for(Response::HoldWrites)
             && cx.session.db < cx.runtime().databases
+            && !(cx.worker.source == Source::Primary && has_cold_key(cx.engine, window))
             && self.lanes.route(cx, window, input);
         if !is_routed {
             return false;
@@ -218,6 +219,15 @@ fn writes_awaited_key(engine: &Engine, window: &Window) -> bool {
         engine.shards.visit(id, |shard| awaited.extend(shard.awaited_names().map(hash_key)));
     }
     window.keys().any(|hash| awaited.contains(&hash))
+}
+
+/// Whether a window may have to read the disk. In exclusive mode, all clients would wait for that.
+fn has_cold_key(engine: &Engine, window: &Window) -> bool {
+    let shards = &engine.shards;
+    let is_cold = |hash| {
+        shards.read_soon(shards.of(hash), |shard| shard.dbs().any(|(_, db)| db.is_cold(hash)))
+    };
+    shards.cold.store().is_some() && window.keys().any(|hash| is_cold(hash) == Some(true))
 }
 
 fn count(cx: &mut Context<'_>, commands: usize) {

@@ -30,6 +30,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     rdb: RdbName::ARRAY,
     is_portable: false,
     load,
+    from_flat: None,
 };
 
 /// The range of all valid indexes.

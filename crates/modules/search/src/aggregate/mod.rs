@@ -403,7 +403,7 @@ impl Pipeline {
             }
         } else if self.reads_documents() {
             let selectors = (!self.loads_all).then_some(&self.loaded[..]);
-            for (hit, source) in self.request.read(data, hits, selectors) {
+            for (hit, source) in self.request.read(data, hits, selectors)? {
                 self.flow.push(0, &mut self.row(hit, Some(&source))?)?;
             }
         } else {

@@ -143,7 +143,7 @@ impl Pipeline {
         self.is_part = true;
 
         let selectors = (!self.loads_all).then_some(&self.loaded[..]);
-        let documents = self.request.read(&mut ctx.data, hits, selectors).into_iter();
+        let documents = self.request.read(&mut ctx.data, hits, selectors)?.into_iter();
         let rows: Vec<Row> =
             documents.map(|(hit, source)| self.row(hit, Some(&source))).collect::<Result<_>>()?;
         parts::answer(ctx, rows);

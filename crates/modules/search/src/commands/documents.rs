@@ -4,6 +4,7 @@ use ochre_command::data::Class;
 use ochre_command::outcome::Result;
 use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
+use ochre_keyspace::cold::Reader;
 
 use super::{SINCE, UNKNOWN, catalog_read_spec, find};
 use crate::schema::Schema;
@@ -33,8 +34,11 @@ fn write(ctx: &mut Ctx<'_>, schema: &Schema, key: Key<'_>) {
         return ctx.reply.null();
     }
     let now = ctx.expiry_now();
-    let source = Source::copy(ctx.data.db_of(key), key, &Fields::all(schema), now, now);
-    let Some(source) = source else { return ctx.reply.null() };
+    let reader = &mut Reader::default();
+    let source = Source::copy(ctx.data.db_of(key), key, &Fields::all(schema), [now; 2], reader);
+    let Some(source) = source.expect("the keys of a command are hot") else {
+        return ctx.reply.null();
+    };
     let fields = source.everything(schema, 1);
     ctx.reply.array(2 * fields.len());
     for (name, value) in fields {

@@ -362,7 +362,7 @@ fn find_by_unsortable(
     while rest.len() > 0 {
         token::check()?;
         let chunk = rest.by_ref().take(CHUNK).collect();
-        for (mut hit, source) in request.read(&mut ctx.data, chunk, Some(&selectors)) {
+        for (mut hit, source) in request.read(&mut ctx.data, chunk, Some(&selectors))? {
             hit.values.push(source.value(&hit.key, &selectors[0], 1));
             found.hits.push(hit);
         }
@@ -397,7 +397,7 @@ fn add_content(
     let mut read_all = || -> Result {
         while rest.len() > 0 {
             let hits = rest.by_ref().take(CHUNK).collect();
-            for (hit, source) in request.read(&mut ctx.data, hits, selectors) {
+            for (hit, source) in request.read(&mut ctx.data, hits, selectors)? {
                 let mut payloads =
                     projection.schema.payload_field.iter().flat_map(|it| source.raw(it));
                 let payload = payloads.next().and_then(|raw| raw.text()).map(<[u8]>::to_vec);

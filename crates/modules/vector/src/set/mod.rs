@@ -36,6 +36,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     rdb: RdbName { name: "vectorset", version: 0 },
     is_portable: true,
     load: |next| Ok(Box::new(VectorSet::load(next)?)),
+    from_flat: None,
 };
 
 /// The largest dimension, as in Redis.

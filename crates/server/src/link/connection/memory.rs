@@ -30,7 +30,8 @@ impl PrimaryConnection<'_> {
         let has_stopped =
             self.awaits_memory && self.context.engine.primary_link.view().lacks_memory;
         let buffered = self.buffer.as_ref().map_or(0, StreamBuffer::bytes) as usize;
-        (has_stopped && buffered > 0).then(|| 2 * buffered + ledger::size() / 8)
+        (has_stopped && buffered > 0 && self.spool.is_none())
+            .then(|| 2 * buffered + ledger::size() / 8)
     }
 
     /// Grows the input for a command of `wanted` bytes. Returns false if there is no room yet.
@@ -51,7 +52,8 @@ impl PrimaryConnection<'_> {
         bytes: usize,
         applier: &mut Applier,
     ) -> Result<(), LinkError> {
-        (self.buffer, self.input) = (None, Vec::new());
+        self.drop_buffer();
+        self.input = Vec::new();
         self.held.set(0);
         while self.group_id.is_none() && applier.take_room(bytes).is_none() {
             self.note_memory_wait(applier.memory_wait());

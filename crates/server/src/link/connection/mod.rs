@@ -58,6 +58,7 @@ use super::error::LinkError;
 use super::pseudo_client::pseudo_client;
 use super::safety_copy::SafetyCopy;
 use super::transfer::{self, FullSync};
+use crate::persist::spool::Spool;
 use crate::process::log;
 
 /// The timeout of a read or write, after which timers and requests are checked.
@@ -120,6 +121,8 @@ pub(super) struct PrimaryConnection<'w> {
     input: Vec<u8>,
     /// The stream that comes beside a snapshot or during a lag, until all of it has been applied.
     buffer: Option<StreamBuffer>,
+    /// With `maxdisk`, the older part of what has come beside a snapshot. While it has any, so has `buffer`.
+    spool: Option<Spool>,
     /// The bytes of the latest reads that were all large.
     lag_bytes: usize,
     /// The error of a read ahead. It counts once the input before it has been used.
@@ -157,6 +160,7 @@ impl<'w> PrimaryConnection<'w> {
             out,
             input: Vec::new(),
             buffer: None,
+            spool: None,
             lag_bytes: 0,
             read_error: None,
             frames: Vec::new(),
@@ -318,7 +322,7 @@ impl<'w> PrimaryConnection<'w> {
         self.tick()?;
         let before = self.input.len();
 
-        if !self.take_buffered() {
+        if !self.take_buffered()? {
             if let Some(error) = self.read_error.take() {
                 return Err(error);
             }
@@ -354,9 +358,9 @@ impl<'w> PrimaryConnection<'w> {
     }
 
     /// After the load, moves a part of the buffered stream to `input`. Returns false if there is none.
-    fn take_buffered(&mut self) -> bool {
+    fn take_buffered(&mut self) -> Result<bool, LinkError> {
         if !self.link.is_streaming() || self.buffer.is_none() {
-            return false;
+            return Ok(false);
         }
 
         // Otherwise the primary would hold the new writes until the whole buffer is applied.
@@ -365,12 +369,35 @@ impl<'w> PrimaryConnection<'w> {
                 break;
             }
         }
-        let chunk = self.buffer.as_mut().and_then(StreamBuffer::pop);
+        let spooled = self.spool.as_mut().map_or(Ok(None), Spool::pop).map_err(LinkError::Spool)?;
+        let chunk = spooled.or_else(|| self.buffer.as_mut()?.pop());
         match &chunk {
             Some(chunk) => self.input.extend_from_slice(chunk),
-            None => drop(self.buffer.take_if(|buffer| buffer.has_ended())),
+            None if self.buffer.as_ref().is_some_and(StreamBuffer::has_ended) => self.drop_buffer(),
+            None => {}
         }
-        chunk.is_some()
+        Ok(chunk.is_some())
+    }
+
+    fn drop_buffer(&mut self) {
+        self.buffer = None;
+        self.spool = None;
+    }
+
+    fn spooled_bytes(&self) -> u64 {
+        self.spool.as_ref().map_or(0, Spool::bytes)
+    }
+
+    /// Moves all of the buffer but its newest chunk to the spool, if there is one.
+    fn spool_older_chunks(&mut self) -> io::Result<()> {
+        let Some((buffer, spool)) = self.buffer.as_mut().zip(self.spool.as_mut()) else {
+            return Ok(());
+        };
+        while let Some(chunk) = buffer.oldest_of_several() {
+            spool.push(chunk)?;
+            buffer.pop();
+        }
+        Ok(())
     }
 
     /// Lets `read` append to the buffer that takes the input next. Returns false if nothing has arrived.
@@ -404,6 +431,7 @@ impl<'w> PrimaryConnection<'w> {
             Err(error) => return Err(error.into()),
         };
 
+        self.spool_older_chunks().map_err(LinkError::Spool)?;
         self.link.note_input(self.now_ms());
         self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
         self.context.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -415,7 +443,7 @@ impl<'w> PrimaryConnection<'w> {
         let room = match &self.buffer {
             // The data grows by the buffered writes, so it must find as much room again.
             Some(buffer) if buffer.has_ended() => {
-                (!buffer.is_full()).then(|| buffer.bytes() as usize)
+                (!buffer.is_full(self.spooled_bytes())).then(|| buffer.bytes() as usize)
             }
             _ => (self.input.len() < INPUT_CAPACITY).then_some(0),
         };
@@ -508,6 +536,9 @@ impl<'w> PrimaryConnection<'w> {
 
                     self.buffer = self.link.budget().map(StreamBuffer::new);
                     if let Some(buffer) = &mut self.buffer {
+                        let settings = engine.settings();
+                        self.spool =
+                            (settings.maxdisk > 0).then(|| Spool::new(settings.cold_dir.clone()));
                         buffer.receive(&std::mem::take(&mut self.input), &mut self.input)?;
                     }
                 }
@@ -521,7 +552,8 @@ impl<'w> PrimaryConnection<'w> {
                             FullSync { context, version, resumable, safety_copy, connection };
                         transfer::receive(&mut sync, id, offset, total)
                     })?;
-                    if let Some(bytes @ 1..) = self.buffer.as_ref().map(StreamBuffer::bytes) {
+                    let spooled = self.spooled_bytes();
+                    if let Some(bytes @ 1..) = self.buffer.as_ref().map(|it| it.bytes() + spooled) {
                         log::notice(&format!(
                             "MASTER <-> REPLICA sync: Applying {bytes} bytes of the stream that \
                              came beside the snapshot"

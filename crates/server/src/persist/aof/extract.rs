@@ -17,6 +17,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::io::{self, BufWriter, Seek, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::verify::{Tail, verify};
@@ -27,9 +28,11 @@ use ochre_command::keys::each_key;
 use ochre_command::spec::{Databases, KeyFlags};
 use ochre_disk::File;
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::spill;
 use ochre_engine::request::replay::{Refusal, Replay};
 use ochre_families::dump::value_ref;
-use ochre_keyspace::db::{Db, Key, TextBuffer};
+use ochre_keyspace::cold::{ReadError, Reader, Spiller};
+use ochre_keyspace::db::{Db, Key, Stored, TextBuffer};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -43,6 +46,7 @@ use super::load::read_all;
 use super::recover::RecoveryPoint;
 use super::recovery_files::{MANIFEST, read_about, read_marks};
 use super::undo::exit_unless_payload_fits;
+use crate::persist::load::Destination;
 use crate::process::reason;
 
 /// The reason that the deleted keys cannot be read from the files retained to undo a deletion.
@@ -56,6 +60,8 @@ pub(crate) enum ExtractError {
     Manifest(#[from] ManifestError),
     #[error(transparent)]
     Load(#[from] AofError),
+    #[error(transparent)]
+    Cold(#[from] ReadError),
     #[error("{name} is not held")]
     NotHeld { name: String },
     #[error("the place of the deletion in the AOF is not known")]
@@ -333,6 +339,8 @@ impl Extractor<'_> {
         let mut replay = Replay::new(self.engine, LazyFree::inline(), self.engine.host.now());
         let mut request = Vec::new();
         let mut printed = None;
+        let mut spiller = Spiller::new(0);
+        let destination = Destination { engine: self.engine, aside: None };
         self.read(span, |Logged { mark, db, args, .. }| {
             // A record may have several commands. Its keys are printed before the first one runs.
             if let Some(mark) = mark
@@ -346,7 +354,9 @@ impl Extractor<'_> {
                 push_command(&mut request, &["SELECT", &db.to_string()]);
             }
             push_command(&mut request, args);
-            replay.run(&mut request).map_err(ExtractError::Refused)
+            replay.run(&mut request).map_err(ExtractError::Refused)?;
+            spill::keep_limit(self.engine, &mut spiller, &destination, Duration::MAX);
+            Ok(())
         })
     }
 
@@ -359,15 +369,12 @@ impl Extractor<'_> {
     ) -> Result<(), ExtractError> {
         let shards = &self.engine.shards;
         let db = |origin| self.later.number(origin, record.start);
-        let mut print = |origin, data: &Db, entry: &Entry<'_>| {
-            out.write_all(&self.line(origin, data, entry, record.end))
-        };
-
         for (origin, name) in victims.named.iter().filter(|it| !victims.flushed.contains(&it.0)) {
             let key = Key::new(name);
             shards.visit(shards.of(key.hash), |shard| {
                 let data = shard.db(db(*origin));
-                data.find(key).map_or(Ok(()), |slot| print(*origin, data, &data.entry(slot)))
+                let entry = data.find(key).map(|slot| data.entry(slot));
+                self.print(*origin, data, entry.into_iter(), record.end, out)
             })?;
         }
 
@@ -376,9 +383,8 @@ impl Extractor<'_> {
             for id in shards.ids() {
                 shards.visit(id, |shard| {
                     let data = shard.db(db(origin));
-                    data.table()
-                        .iter()
-                        .try_for_each(|value| print(origin, data, &data.entry_of(value)))
+                    let entries = data.table().iter().map(|value| data.entry_of(value));
+                    self.print(origin, data, entries, record.end, out)
                 })?;
             }
         }
@@ -393,25 +399,52 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// The output for a key that the record up to `end` has deleted.
-    fn line(&self, origin: Origin, data: &Db, entry: &Entry<'_>, end: Position) -> Vec<u8> {
-        let mut line = Vec::new();
-        if entry.is_live(self.engine.host.now().unix_ms) {
-            let payload = match self.later.written.get(&(origin, entry.key.into())) {
-                Some(last) if *last >= end => Vec::new(),
-                _ => ochre_rdb::dump(
-                    value_ref(&data.hot(entry), &mut TextBuffer::default()),
-                    &Dialect::REDIS_8.compress(false),
-                ),
-            };
-            exit_unless_payload_fits(payload.len());
+    /// Prints keys that the record up to `end` has deleted. Cold values are read in batches.
+    fn print<'d>(
+        &self,
+        origin: Origin,
+        data: &'d Db,
+        entries: impl Iterator<Item = Entry<'d>>,
+        end: Position,
+        out: &mut impl Write,
+    ) -> Result<(), ExtractError> {
+        const BATCH: usize = 64;
 
-            let db = self.later.number(origin, END).to_string();
-            let expiry = entry.expiry.map_or(0, UnixTime::as_millis).to_string();
-            let blessing = if entry.is_blessed() { b"1" } else { b"0" };
-            let words = [db.as_bytes(), entry.key, expiry.as_bytes(), &payload, blessing];
-            push_command(&mut line, &words);
+        let dump = |stored: Stored<'_>| {
+            let dialect = Dialect::REDIS_8.compress(false);
+            ochre_rdb::dump(value_ref(&stored, &mut TextBuffer::default()), &dialect)
+        };
+        let mut entries = entries.filter(|entry| entry.is_live(self.engine.host.now().unix_ms));
+        let mut reader = Reader::default();
+        let mut cold = Vec::new();
+        loop {
+            let mut batch = std::mem::take(&mut cold);
+            batch.extend(entries.by_ref().take(BATCH - batch.len()));
+            if batch.is_empty() {
+                return Ok(());
+            }
+            for entry in batch {
+                let payload = match self.later.written.get(&(origin, entry.key.into())) {
+                    Some(last) if *last >= end => Some(Ok(Vec::new())),
+                    _ => reader.with_stored(data, &entry, dump),
+                };
+                match payload {
+                    Some(payload) => out.write_all(&self.line(origin, &entry, &payload?))?,
+                    None => cold.push(entry),
+                }
+            }
+            reader.read(&self.engine.shards)?;
         }
+    }
+
+    fn line(&self, origin: Origin, entry: &Entry<'_>, payload: &[u8]) -> Vec<u8> {
+        exit_unless_payload_fits(payload.len());
+        let db = self.later.number(origin, END).to_string();
+        let expiry = entry.expiry.map_or(0, UnixTime::as_millis).to_string();
+        let blessing = if entry.is_blessed() { b"1" } else { b"0" };
+
+        let mut line = Vec::new();
+        push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), payload, blessing]);
         line
     }
 }

@@ -23,8 +23,10 @@ use std::time::Duration;
 
 use ochre_base::ledger::{self, holder};
 use ochre_command::ReplyError;
-use ochre_config::table;
+use ochre_config::{Settings, table};
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::spill;
+use ochre_keyspace::cold::Spiller;
 use ochre_keyspace::evict::Policy;
 use ochre_net::client::{Client, Stream};
 use ochre_observe::deletions::{Deletion, Job};
@@ -55,6 +57,8 @@ const INHERITED: [table::Id; 4] = [
     // Otherwise the old data would take more memory than `check_memory` expects.
     table::id("value-compression"),
 ];
+/// With `maxdisk`, the extraction process spills from one byte in so many of the server's `maxmemory` on.
+const HOT_SHARE: u64 = 8;
 /// Errors that concern one key only.
 const PER_KEY: [&str; 4] = [
     "MOVED ",
@@ -76,6 +80,12 @@ pub(crate) enum StartError {
         size(*.needed as f64), size(*.free as f64)
     )]
     Memory { needed: usize, free: usize },
+    #[error(
+        "The recovery needs {} in cold-dir, and {} are free. Make room, or copy the held directory to \
+         another machine, and start ochre-server --recover-from there",
+        size(*.needed as f64), size(*.free as f64)
+    )]
+    Disk { needed: u64, free: u64 },
     #[error("Cannot start the recovery: {}", reason(.0))]
     Io(#[from] io::Error),
 }
@@ -95,7 +105,7 @@ enum JobError {
     Disconnected(io::Error),
     #[error("{0}")]
     Refused(ReplyError),
-    #[error("more keys would evict others. Raise maxmemory")]
+    #[error("more keys would evict others. Raise maxmemory, or maxdisk if that is full")]
     WouldEvict,
     #[error("the server is shutting down")]
     ShuttingDown,
@@ -146,7 +156,10 @@ pub(crate) fn start(
     }
 
     let job = deletion.job.clone().unwrap_or_default();
-    check_memory(deletion.memory as usize, job.is_preview)?;
+    match engine.settings() {
+        settings if settings.maxdisk > 0 => check_disk(&settings)?,
+        _ => check_memory(deletion.memory as usize, job.is_preview)?,
+    }
     let called = |name| engine.registry.called_name(name).ok_or(StartError::Disabled(name));
     let restore = called("RESTORE")?;
     let select = called("SELECT")?;
@@ -163,6 +176,7 @@ pub(crate) fn start(
         batch: Vec::new(),
         sent: Vec::new(),
         db: b"0".into(),
+        spiller: Spiller::new(deletion.id),
     };
 
     let work = move || {
@@ -196,6 +210,13 @@ fn check_memory(before: usize, is_preview: bool) -> Result<(), StartError> {
     let room = ledger::take::<holder::Stream>(needed);
     room.map(drop)
         .map_err(|lack| StartError::Memory { needed, free: needed.saturating_sub(lack.bytes) })
+}
+
+/// Fails unless the extraction process can have a file of `maxdisk` too. The memory for the old keys is unknown.
+fn check_disk(settings: &Settings) -> Result<(), StartError> {
+    let needed = settings.maxdisk;
+    let free = ochre_disk::space(&settings.cold_dir)?.free;
+    if needed > free { Err(StartError::Disk { needed, free }) } else { Ok(()) }
 }
 
 /// Ends the extraction process when little memory is left, because clients may have filled the server
@@ -247,6 +268,12 @@ fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixSt
         let value = String::from_utf8_lossy(&engine.config.lock().show(id)).into_owned();
         command.arg(format!("--{}", id.directive().name)).arg(value);
     }
+    let settings = engine.settings();
+    if settings.maxdisk > 0 {
+        command.args(["--maxmemory", &(settings.maxmemory / HOT_SHARE).max(1).to_string()]);
+        command.args(["--maxdisk", &settings.maxdisk.to_string()]);
+        command.arg("--cold-dir").arg(&settings.cold_dir);
+    }
     let (near, far) = UnixStream::pair()?;
     command.stdin(Stdio::null()).stdout(OwnedFd::from(far)).stderr(Stdio::piped());
     Ok((Extraction(command.spawn()?), near))
@@ -267,6 +294,8 @@ struct Transfer {
     sent: Vec<Sent>,
     /// The selected database.
     db: Vec<u8>,
+    /// With `maxdisk`, hot values make room for the extraction process.
+    spiller: Spiller,
 }
 
 /// A command whose reply has not been read.
@@ -392,6 +421,7 @@ impl Transfer {
 
     /// Sends the batch, counts its replies and publishes the progress.
     fn flush(&mut self) -> Result<(), JobError> {
+        spill::give_way(self.engine, &mut self.spiller);
         self.check_room()?;
         self.server.send(&std::mem::take(&mut self.batch)).map_err(JobError::Disconnected)?;
 
@@ -441,10 +471,12 @@ impl Transfer {
         /// Maximum factor by which a RESTORE payload grows in memory, including the buffers that it
         /// passes through.
         const GROWTH: usize = 16;
-        let needed = ochre_base::memory::counted() + GROWTH * self.batch.len();
+        let bytes = GROWTH * self.batch.len();
         let runtime = self.engine.runtime();
         let evicts = runtime.policy != Policy::NoEviction && runtime.maxmemory > 0;
-        if evicts && !self.sent.is_empty() && needed > runtime.maxmemory {
+        let fits = ochre_base::memory::counted() + bytes <= runtime.maxmemory
+            || spill::makes_room_for(self.engine, bytes);
+        if evicts && !self.sent.is_empty() && !fits {
             return Err(JobError::WouldEvict);
         }
         Ok(())

@@ -292,7 +292,7 @@ impl HashTable {
     /// Sets a field. `choose` maps its old expiry to the new one (0 for none). Returns the old
     /// expiry if the field existed.
     #[inline]
-    pub(super) fn put(
+    pub(crate) fn put(
         &mut self,
         name: &[u8],
         value: &[u8],

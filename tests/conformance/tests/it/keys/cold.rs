@@ -1,6 +1,6 @@
-//! With `maxdisk`, strings move to a disk, and no client can tell: R3.8.
+//! With `maxdisk`, values move to a disk, and no client can tell: R3.8.
 //!
-//! `persistence/cold_disk` has the tests of a disk that fails, and `process/cold_limit` those of a full container.
+//! `cold_types` has the other types than strings. `persistence/cold_disk` has the tests of a disk that fails, and `process/cold_limit` those of a full container.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -9,6 +9,7 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value};
 
 use crate::observability::findings;
+use crate::persistence::undo;
 use crate::support::{await_blocked, reply_text};
 
 /// A server with a file of cold values. That is under `target`, because the system's temporary directory may be memory.
@@ -36,7 +37,7 @@ impl Cold {
     }
 
     /// A server that spills each value after each command.
-    fn always() -> Self {
+    pub(super) fn always() -> Self {
         let mut cold = Self::start("--maxmemory 1gb --maxdisk 16mb");
         cold.client.ok("DEBUG COLD ALWAYS");
         cold
@@ -64,7 +65,7 @@ pub(crate) fn value(n: usize, bytes: usize) -> String {
 }
 
 /// Runs one command for each number, in pipelines, and shows each reply to `check`.
-fn pipeline(
+pub(super) fn pipeline(
     client: &mut Client,
     numbers: Range<usize>,
     command: impl Fn(usize) -> Vec<String>,
@@ -173,7 +174,9 @@ fn commands_on_keys_read_no_value() {
         SCAN 0 TYPE string;KEYS *;RANDOMKEY;DBSIZE;MEMORY USAGE k;OBJECT IDLETIME k;MSET k 1;MSETNX k 1;SETEX k 9 v;\
         SET k v KEEPTTL;SETNX k v;SUNIONSTORE k s;ZUNIONSTORE k 1 s;SORT s STORE k;RENAME s k;SWAPDB 0 1;FLUSHDB";
     for line in lines.split(';') {
-        client.line("SADD s 1");
+        for before in ["DEBUG COLD NORMAL", "DEL s", "SADD s 1", "DEBUG COLD ALWAYS"] {
+            client.line(before);
+        }
         client.ok("SET k some-text");
         assert_eq!(client.line(line).error(), None, "{line}");
         assert_eq!((figure(client, "reads"), client.integer("DEBUG COLD CHECK")), (0, 0), "{line}");
@@ -353,6 +356,47 @@ fn a_replica_gets_cold_values_that_change_during_its_synchronization() {
         wait_until("it has caught up", || replica.repl_offset() == client.repl_offset());
         assert!(figure(replica, "keys") > 1000, "{load}");
         assert_eq!(replica.digest(), client.digest(), "{load}");
+    }
+}
+
+#[test]
+fn a_replica_keeps_the_writes_during_its_synchronization_in_a_file() {
+    let options = "--maxmemory 6mb --maxdisk 64mb --repl-diskless-sync-delay 0";
+    let Cold { server, client, .. } = &mut Cold::start(options);
+    fill(client, 0..1000, 10_000);
+    client.ok("CONFIG SET rdb-key-save-delay 100000000");
+
+    let replica = &mut Cold::start(options);
+    replica.client.ok("CONFIG SET client-output-buffer-limit \"replica 1mb 0 0\"");
+    replica.client.follow(server.port());
+    wait_until("the snapshot has begun", || {
+        client.info("persistence", "rdb_bgsave_in_progress") == "1"
+    });
+    fill(client, 500..2500, 10_000);
+    client.ok("CONFIG SET rdb-key-save-delay 0");
+
+    replica.client.await_link();
+    wait_until("it has caught up", || replica.client.repl_offset() == client.repl_offset());
+    assert_eq!((client.stat("sync_full"), replica.client.digest()), (1, client.digest()));
+    let log = replica.server.log();
+    let applied = log.split_once("Applying ").expect(&log).1.split(' ').next().unwrap();
+    assert!(applied.parse::<u64>().unwrap() > 12 << 20, "{applied}");
+    assert_eq!(replica.files().len(), 1);
+}
+
+#[test]
+fn an_undo_brings_back_many_times_the_memory() {
+    for policy in ["noeviction", "allkeys-lru"] {
+        let options =
+            format!("--maxmemory 16mb --maxdisk 96mb --appendonly yes --maxmemory-policy {policy}");
+        let cold = &mut Cold::start(&options);
+        let client = &mut cold.client;
+        fill(client, 0..5000, 10_000);
+        client.ok("FLUSHALL");
+
+        assert_eq!(undo::job(client, "START"), ([5000, 0, 0], String::new()), "{policy}");
+        assert_filled(client, 0..5000, 10_000);
+        assert_eq!(cold.files().len(), 1);
     }
 }
 

@@ -150,6 +150,45 @@ fn a_store_reports_an_unreadable_value_changes_nothing_and_saves_no_snapshot_wit
 }
 
 #[test]
+fn a_search_waits_for_the_disk_beside_hot_keys_and_hides_no_unreadable_document() {
+    let Bench { life: Life { server, client, .. }, disk, .. } =
+        &mut start("--maxmemory 1gb --maxdisk 1mb");
+    client.ok("DEBUG COLD ALWAYS");
+    client.ok("FT.CREATE early SCHEMA n NUMERIC");
+    client.line("HSET {hot}document n 1");
+    client.line("FT.SEARCH early *");
+    spill(client, &mut server.client());
+
+    let stall = Stall::new(disk, is_read);
+    let mut searcher = server.client();
+    searcher.send(&["FT.SEARCH", "early", "*"]);
+    stall.await_call();
+    assert_eq!((client.integer("INCR hot"), client.integer("EXISTS {hot}document")), (2, 1));
+    drop(stall);
+    assert_eq!(searcher.reply().items().unwrap().len(), 3);
+
+    damage_reads(disk);
+    assert!(client.shown("FT.SEARCH early *").starts_with("(err) IOERR "));
+    client.ok("FT.CREATE late SCHEMA n NUMERIC");
+    wait_until("the failure is listed", || client.shown("FT.INFO late").contains("is damaged"));
+}
+
+#[test]
+fn a_snapshot_leaves_a_thread_behind_whose_read_hangs() {
+    let Bench { life: Life { client, .. }, disk, .. } = &mut with_cold_keys("");
+    let stall = Stall::new(disk, is_read);
+    client.line("BGSAVE");
+    stall.await_call();
+    client.line("BGSAVE CANCEL");
+    wait_until("it has ended", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+
+    drop(stall);
+    let digest = client.digest();
+    client.ok("DEBUG RELOAD");
+    assert_eq!(client.digest(), digest);
+}
+
+#[test]
 fn a_cache_evicts_unreadable_keys_also_on_its_replica_and_can_then_save() {
     let Bench { life: Life { server, client, .. }, disk, .. } =
         &mut with_cold_keys("--maxmemory-policy allkeys-lru");

@@ -2,6 +2,7 @@
 //! tools that depend on them.
 
 mod addresses;
+mod cold_group;
 mod cold_limit;
 mod config;
 mod container;
