@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::clock::{Now, UnixTime, has_expired};
 use ochre_base::compat::Predecessor;
-use ochre_base::ledger;
+use ochre_base::{ledger, memory};
 use ochre_command::module::AUX_PREFIX;
 use ochre_disk::{self as disk, File};
 use ochre_engine::actions::restart;
@@ -519,8 +519,13 @@ impl Decoder<'_> {
         }
 
         let mut expired = 0;
+        let mut stored_at = memory::of_thread();
         while let Some(loaded) = next_key()? {
-            // A batch may be a hundred times larger once it is decoded.
+            // A batch may be a hundred times larger once it is decoded, and only stored values can be spilled.
+            if memory::of_thread() - stored_at > ledger::step() as i64 {
+                self.store(batch.db, std::mem::take(&mut ready), batch.end)?;
+                stored_at = memory::of_thread();
+            }
             self.destination.take(0).map(drop)?;
             let is_past = loaded
                 .meta
@@ -543,9 +548,14 @@ impl Decoder<'_> {
 
         self.empty.fetch_add(empty, Ordering::Relaxed);
         self.expired.fetch_add(expired, Ordering::Relaxed);
+        self.store(batch.db, ready, batch.end)
+    }
+
+    /// Inserts keys, and keeps the limit. `offset` is the position in the file.
+    fn store(&self, db: DbIndex, ready: Vec<Ready>, offset: u64) -> Result<(), RdbError> {
         self.keys.fetch_add(ready.len() as u64, Ordering::Relaxed);
-        self.insert(batch.db, ready)?;
-        Ok(self.destination.keep_limit(batch.end)?)
+        self.insert(db, ready)?;
+        Ok(self.destination.keep_limit(offset)?)
     }
 
     /// Inserts keys, locking each shard once.
