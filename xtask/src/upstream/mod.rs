@@ -14,7 +14,7 @@
 //! in the order in which they were sent. The part `loops` runs the units of `external` with four.
 //! `skip-loops.txt` lists the tests that need one loop. The part `relay` runs them through the
 //! `primary-port` of a replica, without the tests in `skip-relay.txt`. The part `cold` runs them with every value on
-//! the disk after every command, without the tests in `skip-cold.txt`.
+//! the disk after every command, without the tests in `skip-loops.txt` and `skip-cold.txt`.
 //!
 //! Each unit's output stays in `target/upstream/logs`.
 //! `OCHRE_SERVER` names a binary to test instead of the development build.
@@ -118,7 +118,10 @@ impl Part {
         if matches!(self.mode, Mode::Instances(_)) {
             return Ok(own);
         }
-        Ok([self.suite.list("skip.txt")?, own].concat())
+        // Another client overtakes one that waits for the disk, as it may on another loop.
+        let overtaken =
+            if self.mode == Mode::Cold { self.suite.list("skip-loops.txt")? } else { Vec::new() };
+        Ok([self.suite.list("skip.txt")?, overtaken, own].concat())
     }
 
     /// Runs the `named` units, or all that are listed, and adds their results to `tally`.

@@ -258,9 +258,14 @@ fn remove_races(tests: &Path, mode: Mode) -> Result<()> {
     let start = "start_server {overrides {repl-rdb-channel no}}";
     replace("replication-buffer.tcl", r"start_server \{\}", start)?;
 
+    // `maxdisk` needs a limit.
+    if mode == Mode::Cold {
+        replace("*.tcl", r"(config set|CONFIG SET) maxmemory 0\b", r"\1 maxmemory 1024gb")?;
+    }
+
     // `CONFIG sanity` sets each directive that it does not know as immutable.
     let immutable =
-        "cluster-rejoin masterauth-file requirepass-file restore-id user-password-files";
+        "cluster-rejoin cold-dir masterauth-file requirepass-file restore-id user-password-files";
     replace("introspection.tcl", r"set skip_configs \{", &format!("& {immutable}"))?;
 
     // The limit leaves no byte to spare. But the control client's query buffer grows if its command
