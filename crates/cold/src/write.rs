@@ -19,6 +19,7 @@ use crate::store::{ColdStore, Hold, PATIENCE, State};
 
 /// Number of ordinary write buffers that may wait for the disk.
 const QUEUE_MAX: usize = 8;
+const BRIEF_WAIT: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason why the file takes no record now.
@@ -95,6 +96,14 @@ impl ColdStore {
     /// Counts a writer that waits for [`Refusal::Busy`] to end.
     pub fn count_wait(&self) {
         self.state.lock().figures.write_waits += 1;
+    }
+
+    /// Waits a little if all write buffers are full, for a command that has its locks and cannot be postponed.
+    pub fn await_buffer_briefly(&self) {
+        let mut state = self.state.lock();
+        if self.admit(&mut state, 0) == Err(Refusal::Busy) && !self.has_free_buffer(&state) {
+            self.buffers_changed.wait_for(&mut state, BRIEF_WAIT);
+        }
     }
 
     pub(crate) fn has_free_buffer(&self, state: &State) -> bool {

@@ -3,7 +3,8 @@
 //! Before a handler runs, the values that it reads are put into their entries. They come from the fetch that the
 //! client has waited for, or else are read in place, with the locks held. That alone is correct; the wait only keeps
 //! it rare. Afterwards an unchanged value gets its stub back, unless it deserves the memory. So a read writes nothing
-//! to the disk, and a scan of all keys displaces no hot value.
+//! to the disk, and a scan of all keys displaces no hot value. A changed one is spilled at once if memory is far
+//! above `maxmemory`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,21 +78,24 @@ impl<'a> Data<'a> {
     pub fn close_door(&mut self, borrowed: Vec<Borrowed<'_>>, keys: &[Key<'_>]) {
         self.give_back(borrowed);
         if self.env.shards.cold.spills_always.load(Relaxed) {
-            keys.iter().for_each(|key| self.spill_if_possible(*key));
+            keys.iter().for_each(|key| self.force_spill(*key));
         }
     }
 
-    fn spill_if_possible(&mut self, key: Key<'_>) {
-        let store = self.store();
-        let Some(slot) = self.db_of(key).find(key) else { return };
+    fn force_spill(&mut self, key: Key<'_>) {
         let db = self.db_of(key);
-        let bytes = if db.type_of(&db.entry(slot)) == Type::String {
-            0
-        } else {
-            db.quick_bytes(&db.entry(slot))
-        };
+        let Some(entry) = db.find(key).map(|slot| db.entry(slot)) else { return };
+        let bytes = if db.type_of(&entry) == Type::String { 0 } else { db.quick_bytes(&entry) };
         if self.work.rng.below(bytes as u64 + 1) <= FORCED_BYTES {
-            let spill = || self.db_mut(key).spill(slot, store, store.value_max());
+            self.spill(key);
+        }
+    }
+
+    fn spill(&mut self, key: Key<'_>) {
+        let store = self.store();
+        let db = self.db_mut(key);
+        if let Some(slot) = db.find(key) {
+            let spill = || db.spill(slot, store, store.value_max());
             let _stays_hot_if_refused = token::with_separate_budget(spill);
         }
     }
@@ -176,12 +180,20 @@ impl<'a> Data<'a> {
     /// Whether a value stays hot: if memory is spare, or if it is used more than the one that will make room for it.
     fn deserves_memory(&self, access: u32, stub: Stub) -> bool {
         let shards = self.env.shards;
-        let maxmemory = usize::try_from(self.env.settings.maxmemory).unwrap_or(usize::MAX);
         if shards.cold.spills_always.load(Relaxed) {
             return form::thawed_bytes(stub) as u64 > FORCED_BYTES;
         }
-        (shards.outranks_victims(self.env.clock, access) && self.store().check_room().is_ok())
-            || ledger::fill(maxmemory, stub.length().max(form::thawed_bytes(stub))) == Fill::Roomy
+        match self.fill(stub.length().max(form::thawed_bytes(stub))) {
+            Fill::Roomy => true,
+            Fill::Near | Fill::Over => {
+                shards.outranks_victims(self.env.clock, access) && self.store().check_room().is_ok()
+            }
+            Fill::FarOver => false,
+        }
+    }
+
+    fn fill(&self, more: usize) -> Fill {
+        ledger::fill(usize::try_from(self.env.settings.maxmemory).unwrap_or(usize::MAX), more)
     }
 
     fn give_back(&mut self, borrowed: Vec<Borrowed<'_>>) {
@@ -190,6 +202,13 @@ impl<'a> Data<'a> {
             let db = self.db_mut(key);
             if let Some(slot) = db.find(key) {
                 db.refreeze(slot, &hold, &value, has_changed);
+            }
+            drop((hold, value));
+
+            // No spill runs between the commands of a script or a transaction, which may change more than fits.
+            if self.db_of(key).stub_of(key).is_none() && self.fill(0) == Fill::FarOver {
+                self.store().await_buffer_briefly();
+                self.spill(key);
             }
         }
     }

@@ -561,6 +561,7 @@ export const zh = {
   'The file of maxdisk gets {0} of writes a day': 'maxdisk 文件每天写入 {0}',
   'Compare that with the endurance of the SSD. A higher maxmemory or maxdisk lowers it.':
     '请对照 SSD 的写入寿命。调高 maxmemory 或 maxdisk 可以减少写入。',
+  'The file of maxdisk is full. Raise maxdisk, or delete keys.': 'maxdisk 文件已满。请调高 maxdisk，或删除一些键。',
   '{0} reads of cold values have failed': '{0} 次读取冷数据失败',
   'The log has the reason. Check the disk, and restart the server.': '原因见日志。请检查磁盘，然后重启实例。',
   'Memory reaches its limit in about {0}': '内存约 {0} 后到达上限',

@@ -26,6 +26,8 @@ const HOT_SHARE: usize = 10;
 const VALUE_SHARE: usize = 16;
 /// Number of steps without a victim after which a writer waits, because the hot values may be in a busy shard.
 const MISSES_MAX: u32 = 64;
+/// The longest time for spills of a thread whose connection must not fall silent.
+const BRIEFLY: Duration = Duration::from_millis(200);
 /// The time between two attempts of a thread that waits for the disk.
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
@@ -103,34 +105,40 @@ pub fn makes_room_for(engine: &'static Engine, bytes: usize) -> bool {
 
 /// Spills hot values while less than a quarter of the container is free, because another process is growing there.
 pub fn give_way(engine: &'static Engine, spiller: &mut Spiller) {
-    let runtime = engine.runtime();
-    let hot_min = runtime.maxmemory / HOT_SHARE;
-    let Ok(limits) = limits(engine, &runtime, engine.host.now(), hot_min) else { return };
-
-    let mut lack = (ledger::size() / 4).saturating_sub(ledger::available::<holder::Stream>());
-    while lack > 0
-        && let Ok(bytes @ 1..) = spiller.step(&engine.shards, &Foreground(engine), &limits)
-    {
-        lack = lack.saturating_sub(bytes);
-    }
+    let hot_min = engine.runtime().maxmemory / HOT_SHARE;
+    let is_short = || ledger::available::<holder::Stream>() < ledger::size() / 4;
+    spill_while(engine, spiller, &Foreground(engine), hot_min, BRIEFLY, is_short);
 }
 
 /// Spills values of `from` until memory is below `maxmemory`, for a thread that cannot refuse its writes. It waits
 /// for the disk, but not beyond `patience`.
 pub fn keep_limit(engine: &Engine, spiller: &mut Spiller, from: &impl Store, patience: Duration) {
+    if engine.shards.cold.store().is_some() {
+        let maxmemory = engine.runtime().maxmemory;
+        spill_while(engine, spiller, from, 0, patience, || {
+            memory::counted() > ledger::data_max(maxmemory)
+        });
+    }
+}
+
+fn spill_while(
+    engine: &Engine,
+    spiller: &mut Spiller,
+    from: &impl Store,
+    hot_min: usize,
+    patience: Duration,
+    is_short: impl Fn() -> bool,
+) {
     let Some(store) = engine.shards.cold.store() else { return };
     let runtime = engine.runtime();
     let began_ns = engine.host.ticks_ns();
+    let is_patient = || u128::from(engine.host.ticks_ns() - began_ns) < patience.as_nanos();
     // The values were written under another `maxmemory`, which may have let longer ones go to the disk.
     let len_max = store.value_max().min(ledger::size() / VALUE_SHARE);
-    let is_patient = || u128::from(engine.host.ticks_ns() - began_ns) < patience.as_nanos();
 
-    while memory::counted() > ledger::data_max(runtime.maxmemory)
-        && is_patient()
-        && !engine.is_stopping()
-    {
+    while is_short() && is_patient() && !engine.is_stopping() {
         let working = Working::begin();
-        let limits = limits(engine, &runtime, engine.host.now(), 0);
+        let limits = limits(engine, &runtime, engine.host.now(), hot_min);
         let limits = limits.map(|limits| Limits { len_max: limits.len_max.max(len_max), ..limits });
         match limits.and_then(|limits| spiller.step(&engine.shards, from, &limits)) {
             Ok(_) => {}
@@ -144,9 +152,9 @@ pub fn keep_limit(engine: &Engine, spiller: &mut Spiller, from: &impl Store, pat
     }
 }
 
-/// Like [`keep_limit`], after a batch of the primary's stream. The link must not be silent for long.
+/// Like [`keep_limit`], after a batch of the primary's stream.
 pub(crate) fn after_applied(engine: &'static Engine, worker: &mut Worker) {
-    keep_limit(engine, &mut worker.spiller, &Foreground(engine), Duration::from_millis(200));
+    keep_limit(engine, &mut worker.spiller, &Foreground(engine), BRIEFLY);
 }
 
 /// Evicts the keys that a snapshot could not read, if the server is a cache. Otherwise no snapshot would succeed

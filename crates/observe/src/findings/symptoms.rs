@@ -17,6 +17,9 @@ pub(super) fn refused(evidence: &Evidence<'_>) -> Option<Advice> {
     let code = report.text(Field::LAST_REFUSAL_CODE);
     let policy = report.text(Field::MAXMEMORY_POLICY);
     let (detail, link) = match code {
+        "OOM" if report.text(Field::COLD_STATUS) == "full" => {
+            (phrase!("The file of maxdisk is full. Raise maxdisk, or delete keys."), "keys")
+        }
         "OOM" if report.number(Field::MAXMEMORY) == 0.0 || policy.starts_with("allkeys") => {
             (super::memory::full_container(evidence), "overview")
         }

@@ -256,16 +256,18 @@ fn overwrites_and_short_ttls_of_many_times_the_file_find_room() {
     client.ok("DEBUG COLD ALWAYS");
     let mut rng = ochre_base::rng::Rng::new(1);
     fill(client, 0..300, 4000);
-    for round in 0..150 {
+    let mut round = 0;
+    wait_until("three times the file has been written, and some of it again", || {
+        round += 1;
         let start = rng.below(290) as usize;
         fill(client, start..start + 10, 4000);
         for n in 0..10 {
             client.cmd(&["SET", &format!("brief{round}:{n}"), &value(n, 4000), "PX", "1"]);
         }
-    }
+        figure(client, "spilled_bytes") > 6 << 20 && figure(client, "compacted_bytes") > 0
+    });
 
     assert_filled(client, 0..300, 4000);
-    assert!(figure(client, "spilled_bytes") > 6 << 20 && figure(client, "compacted_bytes") > 0);
     wait_until("the brief keys have gone", || client.integer("DBSIZE") == 300);
     assert_eq!((client.integer("DEBUG COLD CHECK"), figure(client, "read_errors")), (0, 0));
 }

@@ -109,7 +109,8 @@ fn a_flush_and_a_swap_pass_a_read_that_hangs() {
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn a_read_that_hangs_fails_after_five_seconds_and_the_value_stays() {
-    let Bench { life: Life { server, client, .. }, disk, .. } = &mut with_cold_keys("");
+    let Bench { life: Life { server, client, .. }, disk, .. } =
+        &mut with_cold_keys("--busy-reply-threshold 60000");
     let stall = Stall::new(disk, is_read);
     let mut script = server.client();
     script.send(&["EVAL", "return redis.call('GET', 'key1')", "0"]);

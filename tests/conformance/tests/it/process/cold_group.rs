@@ -8,6 +8,7 @@ use crate::keys::cold::{assert_filled, cold_dir, figure, fill};
 use crate::persistence::undo;
 
 const MAXMEMORY: u64 = 40 * MB;
+const CONTAINER: u64 = MAXMEMORY * 6 / 5 + 20 * MB;
 const BYTES: usize = 1000;
 const KEYS: usize = 10 * MAXMEMORY as usize / BYTES;
 
@@ -19,7 +20,7 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        Self { group: ControlGroup::new(MAXMEMORY * 6 / 5 + 20 * MB), dir: cold_dir() }
+        Self { group: ControlGroup::new(CONTAINER), dir: cold_dir() }
     }
 
     fn start(&self, more: &[&str]) -> Server {
@@ -67,6 +68,8 @@ fn the_data_survives_a_save_a_rewrite_restarts_and_an_undo() {
     let server = host.start(&["--appendonly", "yes"]);
     let client = &mut await_all_keys(&server);
     client.ok("FLUSHALL");
+    // The second process has its own code and buffers.
+    host.group.set_limit(CONTAINER + 20 * MB);
     assert_eq!(undo::job(client, "START"), ([KEYS as i64, 0, 0], String::new()));
     assert_filled(client, 0..KEYS, BYTES);
     assert!(figure(client, "keys") as usize > KEYS * 9 / 10);

@@ -50,3 +50,37 @@ fn a_fill_a_snapshot_a_replica_and_a_load_of_ten_times_the_memory_keep_the_limit
         [primary, replica].iter().for_each(|server| assert_peak_below(server, CONTAINER));
     }
 }
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn a_script_changes_more_than_fits_and_so_do_its_replica_and_its_aof() {
+    const SCRIPT: &str =
+        "for n = 0, 599 do redis.call('SETRANGE', 'key' .. n, 0, 'new') end return 1";
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    let dir = cold_dir();
+    let aof =
+        format!("--appendonly yes --auto-aof-rewrite-percentage 0 --dir {}", dir.path().display());
+    let mut primary = start(&dir, &aof);
+    let client = &mut primary.client();
+    fill(client, 0..600, 100_000);
+    let replica = start(&dir, "");
+    let copy = &mut replica.client();
+    copy.follow(primary.port());
+    copy.await_link();
+
+    assert_eq!(client.cmd(&["EVAL", SCRIPT, "0"]), Value::Integer(1));
+    wait_until("the replica has caught up", || copy.repl_offset() == client.repl_offset());
+    let digest = client.digest();
+    assert_eq!((copy.digest(), client.stat("sync_full")), (digest.clone(), 1));
+    assert_peak_below(&primary, CONTAINER);
+    assert_peak_below(&replica, CONTAINER);
+
+    primary.kill();
+    let restarted = start(&dir, &aof);
+    let client = &mut restarted.client();
+    wait_until("it has loaded", || client.line("DBSIZE").error().is_none());
+    assert_eq!(client.digest(), digest);
+    assert_peak_below(&restarted, CONTAINER);
+}
