@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use crate::clock::SteadyTime;
 use crate::local_cell::LocalCell;
 use ochre_os::process::Local;
-use ochre_os::simulation::{PROCESSES_MAX, ProcessId, charged_process};
+use ochre_os::simulation::{PROCESSES_MAX, ProcessId, charged_process, is_uncharged};
 
 use crate::ledger::holder::ROWS;
 use crate::padded::CachePadded;
@@ -116,7 +116,7 @@ fn change(counter: impl Fn(&Slot) -> &AtomicI64, delta: i64) {
 #[inline(always)]
 fn count(delta: i64) {
     match HELD_BACK.load() {
-        Some(held) if !is_outside_process() => HELD_BACK.store(Some(held + delta)),
+        Some(held) if !is_uncharged() => HELD_BACK.store(Some(held + delta)),
         _ => count_now(delta),
     }
 }
@@ -136,17 +136,11 @@ fn count_now(delta: i64) {
     own.store(rest, Ordering::Relaxed);
 }
 
-/// Whether a simulated thread does the work of the kernel, whose memory is not its process's.
-#[inline(always)]
-pub(crate) fn is_outside_process() -> bool {
-    ochre_os::simulation::is_on() && charged_process().is_none()
-}
-
 #[inline(always)]
 fn change_used(delta: i64) {
     change(|slot| &slot.used, delta);
     count(delta);
-    if !is_outside_process() {
+    if !is_uncharged() {
         NET.set(NET.get() + delta);
     }
 }
@@ -189,7 +183,7 @@ pub fn largest_growth() -> usize {
 /// Sets [`largest_growth`].
 #[inline]
 pub fn set_largest_growth(bytes: usize) {
-    if !is_outside_process() {
+    if !is_uncharged() {
         LARGEST_GROWTH.store(bytes);
     }
 }

@@ -137,8 +137,11 @@ fn work(
 ) -> Result<()> {
     while let Some(seed) = seeds.lock().ok().and_then(|mut seeds| seeds.next()) {
         let mut report = run_child(seed, options)?;
-        if options.runs_twice && run_child(seed, options)?.fingerprint != report.fingerprint {
-            report.failure = Some("repetition: two runs have different histories".to_owned());
+        let second = options.runs_twice.then(|| run_child(seed, options)).transpose()?;
+        if let Some(second) = second.filter(|it| it.fingerprint != report.fingerprint) {
+            let failure = report.failure.take().or(second.failure);
+            let how = failure.map(|it| format!(", and one has failed by {it}")).unwrap_or_default();
+            report.failure = Some(format!("repetition: two runs have different histories{how}"));
         }
         if results.send((seed, report)).is_err() {
             break;

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize};
 
-use ochre_os::simulation::{PROCESSES_MAX, charged_process};
+use ochre_os::simulation::{PROCESSES_MAX, charged_process, is_uncharged};
 
 use super::holder::{Priority, ROWS, Relief};
 use super::ladder::{Balance, Pressure};
@@ -98,7 +98,7 @@ pub(super) fn sheet() -> &'static Sheet {
 #[inline]
 pub fn note_growth(bytes: usize) {
     // The simulated kernel's allocations depend on addresses, so they must not move a thread's next look.
-    if memory::is_outside_process() {
+    if is_uncharged() {
         return;
     }
     match UNTIL_LOOK.load().checked_sub(bytes) {

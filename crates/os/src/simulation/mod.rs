@@ -202,6 +202,13 @@ pub fn charged_process() -> Option<ProcessId> {
     CHARGED.get()
 }
 
+/// Whether a simulation runs, and the calling thread allocates for none of its processes. That includes the start
+/// and the end of a real thread, which race with the simulation.
+#[inline(always)]
+pub fn is_uncharged() -> bool {
+    begun().is_some() && CHARGED.get().is_none()
+}
+
 /// Runs work that a real kernel would do. Its memory counts for no simulated process, and it is
 /// not preempted. All of process 0 runs in this way.
 pub fn uncharged<R>(work: impl FnOnce() -> R) -> R {
