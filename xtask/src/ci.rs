@@ -182,7 +182,10 @@ const SECOND_TIER: &[Stage] = &[
             }),
             step("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
             step("cold-limit", "ten times maxmemory in control groups; needs root", cold_limit),
-            step("twin", "seeded jobs beside Redis 8.8, in control groups; needs root", twin),
+            step("twin", "seeded jobs beside Redis 8.8, in control groups; needs root", |_| {
+                twin(0, 60)
+            }),
+            step("cold-twin", "such jobs with maxdisk; needs root", |_| twin(1_000_000, 12)),
         ],
     },
     Stage {
@@ -655,17 +658,13 @@ fn cold_limit(tally: &mut Tally) -> Result<()> {
 }
 
 /// The server is a release build, because its code and its speed count against Redis' own.
-fn twin(_: &mut Tally) -> Result<()> {
+fn twin(first_seed: u64, count: u64) -> Result<()> {
     cargo::run("build --release -p ochre-server --quiet")?;
     cargo::run("build -p ochre-twin -p ochre-workspace-hack --quiet")?;
 
-    // The second range of seeds has `maxdisk`.
-    for [from, count] in [["0", "60"], ["1000000", "12"]] {
-        let mut test = Command::new(Dev.dir().join("ochre-twin"));
-        test.args(["--from", from, "--count", count]);
-        succeed(test.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server")))?;
-    }
-    Ok(())
+    let mut test = Command::new(Dev.dir().join("ochre-twin"));
+    test.args(["--from", &first_seed.to_string(), "--count", &count.to_string()]);
+    succeed(test.arg("--ochre").arg(cargo::target_dir().join("release/ochre-server")))
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {

@@ -33,7 +33,7 @@ impl From<ReadError> for ReplyError {
     }
 }
 
-/// The keys whose values a command reads.
+/// The keys whose values a command reads, each once.
 pub fn read_keys<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Vec<Key<'a>> {
     let mut keys = Vec::new();
     each_key(spec, args, |at, flags| {
@@ -41,6 +41,9 @@ pub fn read_keys<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Vec<Key<'a>> {
             keys.push(Key::new(args[at]));
         }
     });
+    // A key that is named many times takes its memory once.
+    keys.sort_unstable_by_key(|key| (key.hash, key.name));
+    keys.dedup_by_key(|key| key.name);
     keys
 }
 
@@ -160,7 +163,6 @@ impl<'a> Data<'a> {
         let dirty = self.work.counts.dirty;
         let mut borrowed = Vec::new();
         for &key in keys {
-            // A command may name a key twice.
             let Some(stub) = self.db_of(key).stub_of(key) else { continue };
             let value = self.work.fetched(stub).expect("each stub has been fetched")?;
             let slot = self.db_of(key).find(key).expect("the key has a stub");

@@ -24,6 +24,8 @@ use crate::worker::Caller;
 
 /// Number of waits for one command. If its keys have gone cold or moved again after that, it reads in place.
 const WAITS_MAX: u8 = 2;
+/// The size up to which a fetch takes the values of the later commands of a pipeline, in bytes.
+const AHEAD_BYTES: usize = 1 << 20;
 
 /// The databases in which a command may use its keys.
 #[derive(Debug, Clone, Copy)]
@@ -85,18 +87,6 @@ pub(crate) fn for_transaction(
     databases: Databases,
 ) -> Result {
     keys.iter().for_each(|key| _ = locked.widen(key.hash));
-    // These may be the writes of a script, which has had only one value in memory at a time.
-    if cx.worker.is_replaying() {
-        let stubs = keys.iter().filter_map(|key| locked.db(cx.session.db, *key).stub_of(*key));
-        let mut bytes = 0;
-        let fits = |stub: &Stub| {
-            bytes += Fetch::bytes_for(&[*stub]);
-            bytes <= ahead_bytes()
-        };
-        read_ahead(cx, stubs.take_while(fits).collect());
-        return Ok(());
-    }
-
     let numbers = match databases {
         Databases::Selected => cx.session.db..cx.session.db + 1,
         Databases::All => 0..locked.each().map(|shard| shard.numbers().end).max().unwrap_or(0),
@@ -166,24 +156,15 @@ pub(crate) fn for_replay<'a>(
     cx: &mut Context<'_>,
     commands: impl Iterator<Item = (&'a Row, &'a [&'a [u8]])>,
 ) {
+    let Some(store) = cx.engine.shards.cold.store() else { return };
     cx.worker.work.fetches.clear();
-    // EXEC reads the values of its queue.
-    if cx.engine.shards.cold.store().is_some() && cx.session.multi.is_none() {
-        let mut stubs = Vec::new();
+    let mut stubs = Vec::new();
+    // The values for a long transaction would be dropped before its EXEC. Its commands read them in place.
+    if cx.session.multi.is_none() {
         look_ahead(cx, &mut stubs, commands);
-        read_ahead(cx, stubs);
     }
-}
-
-/// Waits for values that the next commands will need. Without the memory for all, each reads its own in place.
-fn read_ahead(cx: &mut Context<'_>, stubs: Vec<Stub>) {
-    let store = cx.engine.shards.cold.store().filter(|_| !stubs.is_empty());
-    cx.worker.work.fetches.extend(store.and_then(|store| store.read(stubs).ok()));
-}
-
-/// The size up to which a fetch takes the values of later commands, in bytes.
-fn ahead_bytes() -> usize {
-    ledger::step().min(1 << 20)
+    // So does each command if there is no memory for all values.
+    cx.worker.work.fetches.extend((!stubs.is_empty()).then(|| store.read(stubs).ok()).flatten());
 }
 
 /// Adds the stubs of the keys that some commands read, for as long as their values are few.
@@ -198,7 +179,7 @@ fn look_ahead<'a>(
         let known = stubs.len();
         peek(cx, key, Databases::Selected, stubs);
         bytes += Fetch::bytes_for(&stubs[known..]);
-        if bytes > ahead_bytes() {
+        if bytes > AHEAD_BYTES.min(ledger::step()) {
             return stubs.truncate(known);
         }
     }
