@@ -61,17 +61,19 @@ fn has_much_to_do(
     keys: &[Key<'_>],
 ) -> bool {
     let has_large_part = || {
-        let value = |key: &Key<'_>| {
+        let mut values = SmallVec::<_, 4>::new();
+        for key in keys {
             let db = locked.db(cx.session.db, *key);
-            db.stored(&db.entry(db.find(*key)?)).ok()
-        };
-        let values: SmallVec<_, 4> = keys.iter().map(value).collect();
-        let is_large = |stub| form::thawed_bytes(stub) > LARGE;
-        let preview = Preview { args, values: &values, limits: &cx.worker.runtime.limits };
-        visits_large_part(row, &preview)
-            || keys
-                .iter()
-                .any(|key| locked.db(cx.session.db, *key).stub_of(*key).is_some_and(is_large))
+            match db.find(*key).map(|slot| db.stored(&db.entry(slot))).transpose() {
+                Ok(value) => values.push(value),
+                Err(stub) if form::thawed_bytes(stub) > LARGE => return true,
+                Err(_) => values.push(None),
+            }
+        }
+        visits_large_part(
+            row,
+            &Preview { args, values: &values, limits: &cx.worker.runtime.limits },
+        )
     };
     args.len() > ARGS
         || cx.worker.all_are_slow

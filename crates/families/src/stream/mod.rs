@@ -222,6 +222,7 @@ fn counted_ids_or(
 }
 
 /// Whether `arg` equals one of `words`, ignoring case.
+#[inline(always)]
 fn is_any(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| is(arg, word))
 }
