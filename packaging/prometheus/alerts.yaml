@@ -186,6 +186,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has a file of cold values that fails or is almost full'
           description: *next
+      - alert: OchreColdLoad
+        expr: ochre_finding_level{rule="cold-load"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} reads its cold values slowly or under locks, or wears its disk'
+          description: *next
       - alert: OchreFragmentation
         expr: ochre_finding_level{rule="fragmentation"} > 0
         for: 15m

@@ -48,7 +48,7 @@ fn the_advice_on_sizes_fails_no_check() {
     client.line("DEBUG POPULATE 5000 cart 500");
     cli(&server, "--sizing").ends(0, &["too little traffic", "set: value-compression yes"]);
     cli(&server, "--sizing")
-        .ends(0, &["a maxmemory of 64.00M would hold about 7", "set: maxdisk 9"]);
+        .ends(0, &["a maxmemory of 64.00M would hold about 9", "set: maxdisk 12"]);
 
     client.line("CONFIG SET value-compression yes");
     ochre_testkit::raw::wait_until("the dictionary", || {
