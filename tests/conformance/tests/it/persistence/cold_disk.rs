@@ -32,7 +32,7 @@ fn spill(server: &mut Client, writer: &mut Client) {
     wait_until("the write buffers have been written", || {
         fill(writer, 0..20, BYTES);
         fill(writer, 20..70, BYTES);
-        wait_until("all keys have arrived", || server.integer("DBSIZE") >= 70);
+        wait_until("all writes have arrived", || server.repl_offset() == writer.repl_offset());
         figure(server, "keys") >= 70
     });
     // A buffer that is not written yet would hold up these.
