@@ -29,7 +29,7 @@ pub struct Scan<'s> {
 pub struct Record<'r> {
     /// The hash of its key.
     pub hash: u64,
-    /// Its address. Only a stub with the same one makes it live.
+    /// The address of the record. Only a stub with the same one makes it live.
     pub address: u64,
     bytes: &'r mut [u8],
     seal: &'r Seal,

@@ -1,4 +1,4 @@
-//! What a database counts of the values in its entries: the users of each dictionary, the stubs, and the bytes
+//! The counts of the values in a database's entries: the users of each dictionary, the stubs, and the bytes
 //! that could be spilled. Each value enters and leaves through these functions.
 
 use ochre_types::compression::Dictionaries;

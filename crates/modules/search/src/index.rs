@@ -89,7 +89,7 @@ pub(crate) enum NoCopy {
     Taken,
     /// A slow command has taken it out of its shard.
     Detached,
-    /// Its value is on the disk, and the reader has not got it.
+    /// The value is on the disk, and the reader has not got it.
     Cold,
     /// The disk has not answered in time.
     Late,
