@@ -184,14 +184,14 @@ groups:
         for: 1m
         labels: {severity: *severity}
         annotations:
-          summary: '{{ $labels.instance }} has a file of cold values that fails or is almost full'
+          summary: '{{ $labels.instance }} has a file of cold values that fails or is almost full, or no room to save them'
           description: *next
       - alert: OchreColdLoad
         expr: ochre_finding_level{rule="cold-load"} > 0
         for: 15m
         labels: {severity: *severity}
         annotations:
-          summary: '{{ $labels.instance }} reads its cold values slowly or under locks, or wears its disk'
+          summary: '{{ $labels.instance }} reads its cold values slowly or under locks, wears its disk, or has save points on a large store'
           description: *next
       - alert: OchreFragmentation
         expr: ochre_finding_level{rule="fragmentation"} > 0

@@ -73,7 +73,7 @@ impl<'a> Data<'a> {
         if keys.iter().all(|key| self.db_of(*key).stub_of(*key).is_none()) {
             return Ok(Vec::new());
         }
-        self.borrow(&read_keys(spec, args))
+        self.borrow(spec.name, &read_keys(spec, args))
     }
 
     /// Gives the unchanged values of [`Data::open_door`] their stubs back.
@@ -109,21 +109,30 @@ impl<'a> Data<'a> {
         if self.db_of(key).stub_of(key).is_none() {
             return Ok(work(self));
         }
-        let borrowed = self.borrow(&[key])?;
+        // Among handlers, only SORT comes here. Outside one, a key is checked for a blocked client.
+        let reader = if self.keys.is_empty() { "a blocking command" } else { "sort" };
+        let borrowed = self.borrow(reader, &[key])?;
         let result = work(self);
         self.give_back(borrowed);
         Ok(result)
     }
 
-    /// Makes sure that a fetch has each cold value of `keys`, and reads the missing ones in place. An unreadable key
-    /// is evicted if the policy allows that. Otherwise this fails.
+    /// Fetches the cold values of a transaction's `keys`, as the door does for those of a command.
     pub fn fetch(&mut self, keys: &[Key<'_>]) -> Result {
+        self.fetch_for("exec", keys)
+    }
+
+    /// Makes sure that a fetch has each cold value of `keys`, and reads the missing ones in place. An unreadable key
+    /// is evicted if the policy allows that. Otherwise this fails. `reader` names the command for the doctor.
+    fn fetch_for(&mut self, reader: &str, keys: &[Key<'_>]) -> Result {
         let stubs = keys.iter().filter_map(|key| self.db_of(*key).stub_of(*key));
         let missing = Vec::from_iter(stubs.filter(|stub| self.work.fetched(*stub).is_none()));
         if !missing.is_empty() {
             token::reserve(Fetch::bytes_for(&missing))?;
             let fetch = self.store().read_in_place(missing);
             self.work.fetches.push(fetch);
+            self.work.has_read_in_place = true;
+            self.env.server.note_read_in_place(reader);
         }
 
         for key in keys {
@@ -149,9 +158,9 @@ impl<'a> Data<'a> {
     }
 
     /// Puts the cold values of `keys` into their entries. Returns those that do not deserve to stay there.
-    fn borrow<'k>(&mut self, keys: &[Key<'k>]) -> Result<Vec<Borrowed<'k>>> {
+    fn borrow<'k>(&mut self, reader: &str, keys: &[Key<'k>]) -> Result<Vec<Borrowed<'k>>> {
         let carried = self.work.fetches.len();
-        let borrowed = self.fetch(keys).and_then(|()| self.thaw(keys));
+        let borrowed = self.fetch_for(reader, keys).and_then(|()| self.thaw(keys));
         self.work.fetches.truncate(carried);
         borrowed
     }

@@ -193,6 +193,8 @@ pub struct PendingEffects {
     pub large_argument: Option<LargeArgument>,
     /// The cold values that were read for the running client.
     pub fetches: Vec<Fetch>,
+    /// A cold value has been read in place since the start of the last script.
+    pub has_read_in_place: bool,
     /// The number of keys in the selected database, for a command that got it instead of all locks.
     pub key_count: usize,
     /// The running command's role in a cluster.
@@ -212,6 +214,7 @@ impl PendingEffects {
             seen_expired: Vec::new(),
             large_argument: None,
             fetches: Vec::new(),
+            has_read_in_place: false,
             key_count: 0,
             flushed_all: false,
             writer: 0,

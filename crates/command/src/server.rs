@@ -78,6 +78,9 @@ pub trait Server: Sync {
         false
     }
 
+    /// Records the name of a command that reads cold values with its locks held.
+    fn note_read_in_place(&self, _reader: &str) {}
+
     /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.
     fn is_importing(&self, _name: &[u8]) -> bool {
         false

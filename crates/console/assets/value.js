@@ -36,7 +36,7 @@ import { jsonTree, prettyJson } from './json.js';
 import { globOf, isFinished, keepSearching, scan, searchField, searchFor, sortedNames, typed } from './scan.js';
 import { REFRESH, seenIn, valueRegion } from './seen.js';
 import { seriesChart } from './series.js';
-import { askDb, runDb, t } from './state.js';
+import { S, askDb, runDb, t } from './state.js';
 import { storeFor } from './store.js';
 
 const PAGE = 100;
@@ -693,13 +693,33 @@ async function measure(key, type) {
 }
 
 /**
+ * Whether a key's value is on the disk. Only DEBUG would say so, but such a value is longer than the key's memory.
+ * Call this before any other read, because a read may bring the value into memory.
+ * @param {Uint8Array} key
+ * @param {string} type
+ */
+async function isCold(key, type) {
+  // The most memory that a cold key takes beside its name, and the shortest value that moves to the disk.
+  const ENTRY_MAX = 56;
+  const VALUE_MIN = 96;
+  if (!Number(S.info.maxdisk)) return false;
+
+  const [bytes] = await runDb([['MEMORY', 'USAGE', key]]);
+  if (typeof bytes !== 'number' || bytes > key.length + ENTRY_MAX) return false;
+  const [reply] = await runDb([[type === 'string' ? 'STRLEN' : 'DUMP', key]]);
+  const length = reply instanceof Uint8Array ? reply.length : reply;
+  return typeof length === 'number' && length >= VALUE_MIN;
+}
+
+/**
  * The line of facts about a key, and its buttons. Reloads `view` when the key no longer has `type`.
  * @param {Uint8Array} key
  * @param {string} type
+ * @param {boolean} wasCold
  * @param {OnKey} onChange
  * @param {Region} view
  */
-function facts(key, type, onChange, view) {
+function facts(key, type, wasCold, onChange, view) {
   /**
    * @param {string} name
    * @param {string} value
@@ -720,6 +740,7 @@ function facts(key, type, onChange, view) {
         bytes != null && fact(t('in memory'), size(bytes)),
         TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
+        wasCold && h('span', {}, h('b', {}, t('cold: was on the disk'))),
         Array.isArray(flags) && flags.length > 0 && h('span', {}, h('b', {}, t('blessed: never evicted'))),
       ),
       keyTools(key, type, ttl, bytes, view, onChange),
@@ -735,9 +756,10 @@ function facts(key, type, onChange, view) {
 export function viewer(key, onChange) {
   return region(async element => {
     const [type] = await askDb(['TYPE', key]);
+    const wasCold = await isCold(key, type);
     const title = h('h2', {}, chip(type === 'none' ? 'line' : kindOf(type)), shown(key, 1000) || '""');
     // A region that is not on the page at the next refresh is forgotten, so this one is made last.
-    const head = () => [title, facts(key, type, onChange, element)];
+    const head = () => [title, facts(key, type, wasCold, onChange, element)];
     if (type === 'none') return head();
     const regions = () => /** @type {Region[]} */ ([...element.querySelectorAll('.region')]);
     const reload = () => Promise.all(regions().map(it => it.reload()));

@@ -431,6 +431,7 @@ export const zh = {
   'A key with this name exists.': '已有同名的键。',
   'Delete this key?': '删除这个键？',
   'in memory': '内存',
+  'cold: was on the disk': '冷数据：打开前在磁盘上',
   'blessed: never evicted': '已保护：不会被淘汰',
   'elements': '元素',
   'expires in': '过期',
@@ -554,8 +555,17 @@ export const zh = {
   'Keys are evicted, or writes refused. The log has the reason.': '正在淘汰键或拒绝写入，原因见日志。',
   'The file of maxdisk is almost full': 'maxdisk 的文件即将写满',
   '{0} cold values were read while other clients waited': '有 {0} 次读取冷数据时其他客户端在等待',
-  'A script uses keys that it has not declared, or SORT has a pattern. Declare those keys, or BLESS them.':
-    '脚本使用了未声明的键，或 SORT 带有模式。请声明这些键，或对它们执行 BLESS。',
+  'The latest read was by {0}. Declare all keys of a script, and BLESS those that a pattern of SORT reads.':
+    '最近一次读取来自 {0}。请声明脚本用到的所有键，并对 SORT 的模式读取的键执行 BLESS。',
+  'The next snapshot or AOF rewrite may not fit on the disk': '磁盘可能放不下下一次快照或 AOF 重写',
+  'The data has {0} with its cold values, before compression. The data directory has {1} free.':
+    '数据连同冷数据在压缩前共 {0}，数据目录剩余 {1}。',
+  'Each save point copies {0} of cold values': '每个保存点都要复制 {0} 的冷数据',
+  'That slows reads and wears the SSD. Remove the save points, and use the AOF if the data must survive.':
+    '这会拖慢读取并磨损 SSD。请去掉保存点；如果数据不能丢失，请使用 AOF。',
+  'This replica seems to have less room than its primary': '此从节点的容量似乎小于主节点',
+  'It holds {0} in memory, and its maxmemory is {1}. It cannot see the limits of the primary, so compare maxmemory and maxdisk on both.':
+    '它在内存中存有 {0}，而 maxmemory 为 {1}。它看不到主节点的上限，请对比两者的 maxmemory 和 maxdisk。',
   'A cold value takes {0} ms to read': '读取一个冷数据需要 {0} 毫秒',
   'Give the server a faster disk, or more memory.': '请换用更快的磁盘，或增加内存。',
   'The file of maxdisk gets {0} of writes a day': 'maxdisk 文件每天写入 {0}',
@@ -581,8 +591,8 @@ export const zh = {
   'The server refuses writes at {0}, and evicts nothing. Set maxmemory below that, in bytes or as a percentage.':
     '内存达到 {0} 时服务器会拒绝写入，且不会淘汰键。请把 maxmemory 设得更低，可用字节数或百分比。',
   'This replica has no memory for the writes of its primary': '此副本没有内存来容纳主节点的写入',
-  'It has stopped applying them at {0}. Give it as much memory as the primary has.':
-    '它在 {0} 处停止了应用写入。请给它与主节点一样多的内存。',
+  'It has stopped applying them at {0}. Give it as much memory and maxdisk as the primary has.':
+    '它在 {0} 时停止应用写入。请给它与主节点一样多的内存和 maxdisk。',
   'The server has reached its limit of {0}, and holds writes back': '服务器已达到 {0} 的上限，写入被暂缓',
   'The data and other processes fill the container or the machine. Give it more memory, delete keys, or evict them at a lower maxmemory.':
     '数据和其他进程占满了容器或机器。请增加内存、删除键，或调低 maxmemory 以便淘汰。',

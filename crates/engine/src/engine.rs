@@ -682,6 +682,10 @@ impl ochre_command::server::Server for Engine {
             && !self.cluster.imports_key(name)
     }
 
+    fn note_read_in_place(&self, reader: &str) {
+        reader.clone_into(&mut self.diagnostics.last_in_place.lock());
+    }
+
     fn newest_subscription(&self) -> u64 {
         self.channels.newest()
     }

@@ -1,7 +1,7 @@
 // Drives the console in Chromium. Arguments: the run, the server's port, the console's port, and a user.
 //
-// The run is `quick`, `all`, `browse`, `harm`, `sentinel`, `group` or `cluster`. Every visit fails on an axe-core violation, an
-// error of the page, a foreign request or sideways scrolling.
+// The run is `quick`, `all`, `browse`, `harm`, `cold`, `sentinel`, `group` or `cluster`. Every visit fails on an axe-core
+// violation, an error of the page, a foreign request or sideways scrolling.
 // OCHRE_CONSOLE_PICTURES names a directory for a screenshot of each visit.
 
 import assert from 'node:assert/strict';
@@ -736,6 +736,19 @@ if (kind in VERDICTS) {
     page.setDefaultTimeout(20000);
     await visit(page).catch(error => problems.push(`${name}: ${error.message}`));
     await page.context().close();
+  }
+} else if (kind === 'cold') {
+  const page = await open();
+  for (const name of ['Memory', 'Disk'])
+    await page.getByRole('row').filter({ hasText: name }).locator('.bar').first().waitFor({ state: 'attached' });
+  await check(page, 'bars');
+
+  for (const [key, marks] of Object.entries({ text: 1, hash: 1, hot: 0, tiny: 0 })) {
+    await show(page, `keys?key=${key}`);
+    await sees(page.locator('.view h2'), key);
+    await sees(page.locator('.facts'), 'in memory');
+    assert.equal(await page.getByText('cold: was on the disk').count(), marks, key);
+    await check(page, key);
   }
 } else if (kind === 'browse') {
   await fillServer();

@@ -31,6 +31,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
         COLD_READS: figures.reads,
         COLD_READ_USEC: figures.read_us,
         COLD_READS_IN_PLACE: figures.reads_in_place,
+        COLD_LAST_IN_PLACE: server.engine.diagnostics.last_in_place.lock().as_str(),
         COLD_READ_ERRORS: figures.read_errors,
         COLD_SPILLED_BYTES: figures.spilled_bytes,
         COLD_COMPACTED_BYTES: figures.compacted_bytes,

@@ -40,6 +40,7 @@ pub(super) fn section(server: &Observed, out: &mut Report) {
         PROCESS_MEMORY_MAX: limits.min().unwrap_or(0),
         CONTAINER_MEMORY_LIMIT: settings.container_limit.unwrap_or(0),
         TRACKING_TABLE_BYTES: engine.tracking.size(TableSize::default()).memory().max(0),
+        SAVE_POINTS: settings.save_points.len(),
         SENTINELS_WATCHING: engine.channels.subscribers(Kind::Channel, b"__sentinel__:hello"),
     );
     credentials(server, out);

@@ -31,6 +31,8 @@ pub struct Diagnostics {
     pub(crate) last: Mutex<Option<(Totals, ObservedState)>>,
     /// The last disconnection of a client at a limit: the time, and the limit's name in [`CLIENT_LIMITS`].
     pub(crate) last_cut_off: Mutex<Option<(SteadyTime, &'static str)>>,
+    /// The command or script that has last read a cold value in place.
+    pub(crate) last_in_place: Mutex<String>,
     /// The starts of the latest full synchronizations of replicas.
     full_syncs: Mutex<VecDeque<SteadyTime>>,
 }

@@ -6,7 +6,7 @@ use super::Severity::{Action, Look};
 use super::{Advice, DAY_S, Evidence, HOUR_S};
 use crate::phrase;
 use crate::recorder::{Counter, Sample};
-use crate::report::{Field, Part, Table, Value};
+use crate::report::{Field, Part, Report, Table, Value};
 use crate::words::{Phrase, count, duration, size};
 
 /// The holders of memory, with their bytes.
@@ -56,7 +56,7 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     if report.number(Field::MASTER_STREAM_LACKS_MEMORY) > 0.0 {
         let title = phrase!("This replica has no memory for the writes of its primary");
         let detail = phrase!(
-            "It has stopped applying them at {0}. Give it as much memory as the primary has.",
+            "It has stopped applying them at {0}. Give it as much memory and maxdisk as the primary has.",
             limit
         );
         return Some(Advice::new(Action, title, detail, "overview".into()));
@@ -65,6 +65,10 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
         let title =
             phrase!("The server has reached its limit of {0}, and holds writes back", limit);
         return Some(Advice::new(Action, title, full_container(evidence), "overview".into()));
+    }
+
+    if let Some(advice) = small_replica(report) {
+        return Some(advice);
     }
 
     let used = evidence.report.number(Field::USED_MEMORY);
@@ -78,7 +82,11 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     let (used, limit) = if has_disk {
         let others =
             report.number(Field::COLD_HOT_BYTES) + report.number(Field::MEM_NOT_COUNTED_FOR_EVICT);
-        (used - others, 0.9 * maxmemory)
+        // The hot values are counted once a second, so memory that is newer than that count may be theirs.
+        let samples = evidence.recorder.samples(1, evidence.steady_s - 5);
+        let before = samples.filter(|sample| sample.end_s <= evidence.steady_s - 2);
+        let settled = before.map(|sample| sample.memory).min().unwrap_or(0);
+        (used.min(settled as f64) - others, 0.9 * maxmemory)
     } else {
         (used, evidence.memory_limit())
     };
@@ -111,6 +119,30 @@ pub(super) fn memory(evidence: &Evidence<'_>) -> Option<Advice> {
     let detail =
         phrase!("It grows by {0} per hour, towards {1}.", size(per_s * 3600.0), size(limit));
     Some(Advice::new(Look, title, detail, "keys".into()))
+}
+
+/// Reports a replica with less room than its primary. It does not learn the primary's limits. But it neither evicts
+/// nor refuses, so whatever its file does not take shows as memory above `maxmemory`.
+fn small_replica(report: &Report) -> Option<Advice> {
+    let maxmemory = report.number(Field::MAXMEMORY);
+    let used = report.number(Field::USED_MEMORY) - report.number(Field::MEM_NOT_COUNTED_FOR_EVICT);
+    let is_over = maxmemory > 0.0 && used - maxmemory >= (maxmemory / 4.0).max(8e6);
+    // A file that fails is no lack of room, and has its own finding.
+    if !is_over
+        || report.text(Field::ROLE) != "slave"
+        || report.text(Field::COLD_STATUS) == "failing"
+    {
+        return None;
+    }
+
+    let title = phrase!("This replica seems to have less room than its primary");
+    let detail = phrase!(
+        "It holds {0} in memory, and its maxmemory is {1}. It cannot see the limits of the primary, so compare maxmemory and maxdisk on both.",
+        size(used),
+        size(maxmemory)
+    );
+    let severity = if report.text(Field::MAXMEMORY_POLICY) == "noeviction" { Action } else { Look };
+    Some(Advice::new(severity, title, detail, "nodes".into()))
 }
 
 /// Reports a container whose limit nothing keeps the data from reaching.

@@ -53,6 +53,15 @@ macro_rules! with_fields {
     ($($name:ident: $value:expr),+) => { titles(|it| fields!(it.report, $($name: $value),+)) };
 }
 
+/// The detail of the most urgent finding.
+macro_rules! detail_with {
+    ($($name:ident: $value:expr),+) => {{
+        let mut report = Report::default();
+        fields!(report, $($name: $value),+);
+        Server { report, history: |_| (), deletions: Vec::new() }.findings()[0].detail.to_string()
+    }};
+}
+
 fn with_history(history: fn(&mut Sample)) -> String {
     titles(|it| it.history = history)
 }
@@ -151,11 +160,58 @@ fn with_maxdisk_only_what_cannot_spill_fills_the_memory_and_the_file_is_watched(
 }
 
 #[test]
+fn memory_that_is_newer_than_the_count_of_hot_values_is_not_taken_for_other_data() {
+    let filled = |history: fn(&mut Sample)| {
+        titles(|it| {
+            fields!(it.report, MAXMEMORY: 1 << 30, MAXDISK: 1_i64 << 34);
+            it.history = history;
+        })
+    };
+    assert_eq!(filled(|it| it.memory >>= 5 * u32::from(it.end_s < NOW - 1)), "");
+    let earlier = filled(|it| it.memory >>= 5 * u32::from(it.end_s < NOW - 5));
+    assert_eq!(earlier, "Memory is almost full");
+}
+
+#[test]
+fn a_refusal_names_the_full_file() {
+    let detail = |status: &str| detail_with!(LAST_REFUSAL_CODE: "OOM", LAST_REFUSAL_SECONDS_AGO: 1, MAXMEMORY: 1_i64 << 32, COLD_STATUS: status);
+    assert_eq!(detail("full"), "The file of maxdisk is full. Raise maxdisk, or delete keys.");
+    assert!(detail("ok").starts_with("Memory is at maxmemory"));
+}
+
+#[test]
+fn a_replica_far_above_its_maxmemory_has_less_room_than_its_primary() {
+    let of = |role: &str, megabytes: i64, status: &str| with_fields!(ROLE: role, USED_MEMORY: megabytes << 20, MAXMEMORY: 100 << 20, MAXMEMORY_POLICY: "allkeys-lru", COLD_STATUS: status);
+    for status in ["off", "full"] {
+        let found = of("slave", 125, status);
+        assert_eq!(found, "This replica seems to have less room than its primary");
+        assert_eq!([of("slave", 124, status), of("master", 125, status)], ["", ""]);
+    }
+    assert_eq!(of("slave", 125, "failing"), "The file of maxdisk cannot be written");
+}
+
+#[test]
+fn a_save_needs_room_for_the_hot_and_the_cold_values() {
+    let of = |free: i64, cold: i64, is_saving: bool| with_fields!(DATA_DIRECTORY_FREE_BYTES: free, USED_MEMORY_DATASET: 100, COLD_LIVE_BYTES: cold, AOF_REWRITE_IN_PROGRESS: is_saving);
+    assert_eq!(of(999, 900, false), "The next snapshot or AOF rewrite may not fit on the disk");
+    assert_eq!([of(1000, 900, false), of(999, 900, true), of(1, 0, false)], ["", "", ""]);
+}
+
+#[test]
+fn save_points_on_a_large_store_are_worth_a_look() {
+    let of = |points: i64, gigabytes: i64| with_fields!(SAVE_POINTS: points, COLD_LIVE_BYTES: gigabytes << 30);
+    assert_eq!(of(3, 10), "Each save point copies 10 GB of cold values");
+    assert_eq!([of(3, 9), of(0, 500)], ["", ""]);
+}
+
+#[test]
 fn reads_under_locks_a_slow_disk_and_its_wear_are_worth_a_look() {
     let in_place =
         |count: i64| with_fields!(ROLE: "master", COLD_READS: 40_000, COLD_READS_IN_PLACE: count);
     assert_eq!(in_place(1999), "");
     assert!(in_place(2000).ends_with("cold values were read while other clients waited"));
+    let detail = detail_with!(COLD_READS_IN_PLACE: 2000, COLD_LAST_IN_PLACE: "function f");
+    assert!(detail.starts_with("The latest read was by function f."));
 
     let waits = |us: i64| with_fields!(COLD_READS: 100_000, COLD_READ_USEC: 100_000 * us);
     assert_eq!([waits(2000), waits(5000)], ["", "A cold value takes 5 ms to read"]);

@@ -8,6 +8,7 @@ use ochre_testkit::{Client, Program, Server, free_port, login};
 
 use super::open_port;
 use crate::cluster::nodes::Cluster;
+use crate::keys::cold::{Cold, is_cold};
 use crate::sentinel::watch::{Kind, Watcher};
 use crate::sentinel::{settled, three};
 
@@ -28,6 +29,21 @@ fn the_javascript_passes_the_type_check() {
 fn an_incident_is_seen_and_undone() {
     let server = Server::ochre(&["--appendonly", "yes"]);
     visit("quick", server.client(), server.port());
+}
+
+#[test]
+#[ignore = "needs Chromium: cargo xtask ci tools"]
+fn cold_keys_have_a_mark_and_memory_and_disk_have_bars() {
+    let Cold { server, client, .. } = &mut Cold::start("--maxmemory 1gb --maxdisk 16mb");
+    let value = String::from_iter((0..200).map(|number| number.to_string()));
+    client.ok("DEBUG COLD ALWAYS");
+    client.ok(&format!("SET text {value}"));
+    client.line(&format!("HSET hash field {value}"));
+    client.ok("DEBUG COLD NORMAL");
+    client.ok(&format!("MSET hot {value} tiny 1"));
+    assert_eq!(["text", "hash", "hot"].map(|key| is_cold(client, key)), [true, true, false]);
+
+    visit("cold", server.client(), server.port());
 }
 
 #[test]

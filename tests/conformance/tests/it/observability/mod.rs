@@ -2,6 +2,7 @@
 
 mod at_3am;
 mod browser;
+mod cold;
 mod console;
 mod incidents;
 mod metrics;

@@ -232,6 +232,7 @@ pub(crate) fn run(
     state.execution = Execution::begin(cx, locked, !in_transaction);
     let db = cx.session.db;
     let protocol = cx.session.protocol;
+    cx.worker.work.has_read_in_place = false;
     state.swap(cx);
 
     // `cx` holds the spare state now, and the client's own output.
@@ -276,6 +277,10 @@ pub(crate) fn run(
         &mut state.execution,
         Execution::without_client(engine.shards.lock_none()),
     );
+
+    if cx.worker.work.has_read_in_place {
+        note_read_in_place(engine, call);
+    }
 
     // In Redis 7.0, a script that has read anything has read all its declared keys.
     if state.read && cx.runtime().settings.compat == Compat::Redis70 {
@@ -332,6 +337,14 @@ pub(crate) fn run(
         }
     }
     Ok(())
+}
+
+/// Names the script for the doctor, in place of the command that it has called.
+#[cold]
+fn note_read_in_place(engine: &Engine, call: &Call<'_>) {
+    let kind = if call.kind == Kind::Function { "function" } else { "script" };
+    let name = ochre_observe::words::shown(call.name, 64);
+    *engine.diagnostics.last_in_place.lock() = format!("{kind} {name}");
 }
 
 impl Running {
