@@ -383,6 +383,9 @@ impl Running {
             None if settings.append_only => shared.aof.start(engine, &now, until),
             None => load::at_start(engine, began, &now),
         };
+        let fits =
+            || load::TooLarge::check_disk(engine).map_err(|it| anyhow::anyhow!("The data {it}"));
+        let loaded = loaded.and_then(|()| fits());
         let loaded = loaded.and_then(|()| Ok(foreign_keys::check(engine)?));
         let loaded = loaded.and_then(|()| join_group(engine, shared));
         engine.loading.set_skips_unloadable(false);

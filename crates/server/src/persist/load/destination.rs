@@ -6,7 +6,7 @@ use ochre_base::ledger::{self, Room};
 use ochre_base::memory;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::spill;
-use ochre_keyspace::cold::Spiller;
+use ochre_keyspace::cold::{Refusal, Spiller};
 use ochre_keyspace::compression::Window;
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
@@ -23,22 +23,54 @@ use crate::process::container;
 /// server, so that loaded data is hardly larger than it was.
 const GAIN_MIN: f64 = 0.03;
 
-/// The data does not fit into the container or the machine. The sizes are in bytes.
+/// The data does not fit. The sizes are in bytes.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "does not fit into memory: the server needs about {} MB for this data, but may use only {} MB. No file \
-     was changed. Give it more memory",
-    .needed >> 20,
-    .limit >> 20
-)]
-pub(crate) struct TooLarge {
-    needed: usize,
-    limit: usize,
+pub(crate) enum TooLarge {
+    #[error(
+        "does not fit into memory: the server needs about {} MB for this data, but may use only {} MB. No file \
+         was changed. Give it more memory",
+        .needed >> 20,
+        .limit >> 20
+    )]
+    Memory { needed: usize, limit: usize },
+    #[error(
+        "does not fit into maxmemory and maxdisk: the server needs a maxdisk of about {} MB for this data, but has \
+         {} MB. No data was changed. Raise maxdisk",
+        .needed.div_ceil(1 << 20),
+        .limit >> 20
+    )]
+    Disk { needed: u64, limit: u64 },
 }
 
 impl TooLarge {
+    /// Fails if the data that a primary has loaded at its start exceeds `maxdisk`, because a cache would evict it.
+    /// A replica evicts nothing.
+    pub(crate) fn check_disk(engine: &Engine) -> Result<(), Self> {
+        Self::of_disk(engine, 1.0).filter(|_| !engine.primary_link.is_on()).map_or(Ok(()), Err)
+    }
+
+    /// The error for a full file of `maxdisk`, when all data is `factor` times what has been loaded.
+    fn of_disk(engine: &Engine, factor: f64) -> Option<Self> {
+        let store = engine.shards.cold.store()?;
+        let maxmemory = engine.runtime().maxmemory;
+        let excess = memory::counted().saturating_sub(maxmemory);
+        // A server whose file was full must load its own data again, which may then take a little more memory.
+        if excess <= maxmemory / 4 || store.check_room() != Err(Refusal::Full) {
+            return None;
+        }
+        let figures = store.figures();
+        let limit = engine.settings().maxdisk;
+        let live = (figures.live_bytes + memory::counted() as u64) as f64 * factor;
+        Some(Self::Disk { needed: (live / figures.live_max as f64 * limit as f64) as u64, limit })
+    }
+
     /// Estimates the size of all data from its first part, with `more` bytes that the next step needs meanwhile.
     pub(crate) fn at(engine: &Engine, more: usize) -> Self {
+        let percent = engine.loading.progress().map_or(100.0, |it| it.percent());
+        if let Some(error) = Self::of_disk(engine, 100.0 / percent.clamp(0.01, 100.0)) {
+            return error;
+        }
+
         let limit = ledger::size();
         let loaded = memory::counted();
         let data = engine.loading.progress().map_or(0, |it| match it.used_memory as usize {
@@ -50,7 +82,7 @@ impl TooLarge {
             }
         });
         let needed = container::size_for(data.max(loaded).saturating_add(more) as u64) as usize;
-        Self { needed: needed.max(limit + limit / 8), limit }
+        Self::Memory { needed: needed.max(limit + limit / 8), limit }
     }
 }
 
