@@ -65,8 +65,8 @@ impl ColdStore {
         let pairs = jobs.iter_mut().flat_map(|job| job.request.stubs.iter().zip(&mut job.values));
         let mut reads =
             Vec::from_iter(pairs.map(|(&stub, value)| Read { stub, value, result: Ok(()) }));
-        self.read_all(reads.iter_mut().collect(), blocks);
-        self.read_all(reads.iter_mut().filter(|it| it.result.is_err()).collect(), blocks);
+        self.read_each_once(reads.iter_mut().collect(), blocks);
+        self.read_each_once(reads.iter_mut().filter(|it| it.result.is_err()).collect(), blocks);
 
         let has_value =
             |read: Read<'_>| read.result.map_err(|it| self.note_failure(read.stub, &it)).is_ok();
@@ -89,6 +89,22 @@ impl ColdStore {
         if let Some(offset) = state.regions.offset_of(stub.address) {
             let news = format!("Cannot read the file of maxdisk at offset {offset}: {error}");
             state.note_failed_reads(1, news);
+        }
+    }
+
+    /// Lets the reads of one address share the disk's work, because many clients may want the same key at once.
+    fn read_each_once(&self, mut reads: Vec<&mut Read<'_>>, blocks: &mut Blocks) {
+        reads.sort_unstable_by_key(|read| read.stub.address);
+        let is_same = |one: &&mut Read<'_>, other: &&mut Read<'_>| one.stub == other.stub;
+        self.read_all(reads.chunk_by_mut(is_same).map(|same| &mut *same[0]).collect(), blocks);
+
+        for same in reads.chunk_by_mut(is_same) {
+            let (first, others) = same.split_first_mut().expect("no chunk is empty");
+            for read in others {
+                read.value.extend_from_slice(first.value);
+                read.result =
+                    first.result.as_ref().map_err(|it| io::Error::other(it.to_string())).copied();
+            }
         }
     }
 
