@@ -62,9 +62,14 @@ impl ColdStore {
 }
 
 impl Scan<'_> {
+    /// The size of the next part, in bytes.
+    pub fn read_bytes(&self) -> usize {
+        self.wanted.max(self.store.transfer)
+    }
+
     /// Waits for the next part of the region. Returns false at its end, and if it has been freed.
     pub fn read(&mut self) -> io::Result<bool> {
-        let wanted = span(self.rest.start, self.wanted.max(self.store.transfer));
+        let wanted = span(self.rest.start, self.read_bytes());
         let offset = self.store.state.lock().regions.offset_of(wanted.start);
         let has_more = self.rest.start + HEAD as u64 <= self.rest.end;
         let Some(offset) = offset.filter(|_| has_more) else { return Ok(false) };

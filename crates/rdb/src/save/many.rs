@@ -35,6 +35,11 @@ impl KeysEncoder {
         Self { dialect, failures: 0, passed: 0 }
     }
 
+    /// Sets the format of the next records.
+    pub fn set_dialect(&mut self, dialect: Dialect) {
+        self.dialect = dialect;
+    }
+
     /// Appends a key's record, as [`encode_key`] does.
     pub fn encode(&mut self, out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, meta: &KeyMeta) {
         let short = COMPRESS_ABOVE + 1..=SHORT_MAX;

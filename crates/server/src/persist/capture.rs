@@ -1,8 +1,8 @@
 //! Encodes a snapshot's captured entries as RDB records.
 //!
 //! Under a shard lock, an entry is only copied verbatim ([`super::copies`]), either by a writer
-//! about to modify it or by the snapshot thread. The snapshot thread encodes the copies between
-//! scan steps, without holding a lock. Large strings and sketches are shared (copy on write)
+//! about to modify it or by the snapshot thread. The snapshot thread or one of its
+//! [`super::encoders`] encodes the copies, without holding a lock. Large strings and sketches are shared (copy on write)
 //! instead.
 //!
 //! While a large key is captured in parts, its record stays open and writers' captures are queued.
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::UnixTime;
-use ochre_base::ledger::{self, Held, Room, holder};
+use ochre_base::ledger::{self, Room, holder};
 use ochre_cold::{Hold, ReadError, Scan, Stub};
 use ochre_families::dump::value_ref;
 use ochre_keyspace::cold::{Unreadable, form};
@@ -44,14 +44,11 @@ use ochre_types::value::{Type, Value};
 use super::Form;
 use super::copies::{Captured, ColdValue, Copies, Run, SharedValue};
 
-/// Number of scan steps after which the snapshot thread collects the entries that writers have
-/// copied.
-const POLL_EVERY: u32 = 16;
 /// Number of queued bytes from which the snapshot thread is no longer throttled.
 const PRESSING: usize = 16 << 20;
 /// The size from which encoded records are written, in bytes. Compressed strings can make the records of a run
 /// a thousand times larger than the run.
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// The most unreadable keys that one snapshot lists.
 const UNREADABLE_MAX: usize = 10_000;
@@ -84,10 +81,12 @@ impl Encoded {
 /// Collects captured entries and encodes them as RDB records.
 #[derive(Debug)]
 pub(super) struct Records {
-    copies: Copies,
+    pub(super) copies: Copies,
     /// Encoder state, locked only by the snapshot thread.
     parts: Mutex<Parts>,
     form: Form,
+    /// See [`Records::skip_compression`].
+    skips_compression: AtomicBool,
     /// The reason for its failure, if a value was not representable or not readable.
     refusal: Mutex<Option<String>>,
     /// The keys whose cold values are damaged.
@@ -102,19 +101,12 @@ pub(super) struct Records {
 }
 
 /// The snapshot thread's encoder state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Parts {
     /// The key currently being captured in parts.
     open: Option<(DbIndex, PartsEncoder)>,
     /// Encoded output of keys captured in parts.
     encoded: Vec<Encoded>,
-    /// Encoder for keys captured whole.
-    whole: KeysEncoder,
-    /// The format of the next records: see [`Records::skip_compression`].
-    dialect: Dialect,
-    /// The number of scan steps since the last collection of the old values that writers have
-    /// saved.
-    steps: u32,
 }
 
 impl Parts {
@@ -138,14 +130,9 @@ impl Records {
     ) -> Self {
         Self {
             copies: Copies::default(),
-            parts: Mutex::new(Parts {
-                open: None,
-                encoded: Vec::new(),
-                whole: KeysEncoder::new(form.dialect),
-                dialect: form.dialect,
-                steps: 0,
-            }),
+            parts: Mutex::default(),
             form,
+            skips_compression: AtomicBool::new(false),
             refusal: Mutex::default(),
             unreadable: Mutex::default(),
             clock,
@@ -159,52 +146,26 @@ impl Records {
         self.parts.lock()
     }
 
-    /// Encodes the entries copied for the snapshot, and passes them to `write` in small pieces.
-    /// Includes the copies made by writers only periodically, or if `is_last`. While a key is
-    /// partly written, passes only its record. Records are grouped by database, `current` first.
-    /// Snapshot thread only.
-    pub(super) fn drain(
-        &self,
-        is_last: bool,
-        current: Option<DbIndex>,
-        mut write: impl FnMut(&Encoded),
-    ) {
-        let mut write = |encoded: Encoded| {
-            // The sink may block for long.
-            let _held = Held::<holder::Snapshot>::new(encoded.bytes.capacity());
-            write(&encoded);
-        };
-
+    /// Takes the records of the keys that are captured in parts. Also returns whether the last of them is still open.
+    pub(super) fn take_parts(&self) -> (Vec<Encoded>, bool) {
         let mut parts = self.parts();
-        let current = parts.encoded.last().map(|last| last.db).or(current);
-        for encoded in std::mem::take(&mut parts.encoded) {
-            write(encoded);
-        }
-
-        // No other record may be written into the middle of an open one.
-        if parts.open.is_some() {
-            return;
-        }
-
-        parts.steps += 1;
-        let with_writers = is_last || parts.steps >= POLL_EVERY;
-        if with_writers {
-            parts.steps = 0;
-        }
-        self.copies.take(with_writers, current, |run| {
-            if self.is_wanted() {
-                self.encode(run, &mut parts, &mut write);
-            }
-        });
+        (std::mem::take(&mut parts.encoded), parts.open.is_some())
     }
 
     /// Leaves the strings of the next records uncompressed, or goes back to `rdbcompression`.
     pub(super) fn skip_compression(&self, skips: bool) {
-        let dialect = if skips { self.form.dialect.compress(false) } else { self.form.dialect };
-        let mut parts = self.parts();
-        if std::mem::replace(&mut parts.dialect, dialect) != dialect {
-            parts.whole = KeysEncoder::new(dialect);
-        }
+        self.skips_compression.store(skips, Ordering::Relaxed);
+    }
+
+    /// An encoder for one thread.
+    pub(super) fn encoder(&self) -> KeysEncoder {
+        KeysEncoder::new(self.dialect())
+    }
+
+    /// The format of the next records.
+    fn dialect(&self) -> Dialect {
+        let skips = self.skips_compression.load(Ordering::Relaxed);
+        if skips { self.form.dialect.compress(false) } else { self.form.dialect }
     }
 
     /// Whether writers have copied so many entries for the snapshot that writing them out is
@@ -215,7 +176,7 @@ impl Records {
 
     /// Discards all captures of an aborted snapshot.
     pub(super) fn discard(&self) {
-        self.copies.take(true, None, |_| ());
+        drop(self.copies.take(true, false, None));
         let mut parts = self.parts();
         drop((parts.open.take(), std::mem::take(&mut parts.encoded)));
     }
@@ -286,8 +247,22 @@ impl Records {
         meta
     }
 
-    fn encode(&self, run: &Run, parts: &mut Parts, write: &mut impl FnMut(Encoded)) {
-        let Parts { whole: encoder, dialect, .. } = parts;
+    /// Encodes a run, and passes its records to `write` in small pieces. Any thread may call it.
+    pub(super) fn encode(
+        &self,
+        run: Run,
+        encoder: &mut KeysEncoder,
+        write: &mut impl FnMut(Encoded),
+    ) {
+        if self.is_wanted() {
+            self.encode_wanted(&run, encoder, write);
+        }
+        self.copies.recycle(run);
+    }
+
+    fn encode_wanted(&self, run: &Run, encoder: &mut KeysEncoder, write: &mut impl FnMut(Encoded)) {
+        let dialect = &self.dialect();
+        encoder.set_dialect(*dialect);
         let mut piece = Encoded { bytes: Vec::with_capacity(run.len()), ..Encoded::new(run.db) };
 
         let mut buffer = TextBuffer::default();
@@ -356,19 +331,19 @@ impl Records {
             let stub = hold.stub();
             let read = fetch.clone().and_then(|it| it.get(stub).expect("the fetch has ended"));
             let mut room = None;
-            match read {
-                Ok(string)
-                    if form::type_of(stub) == Type::String
-                        && stays_in_place(string.len(), dialect, &mut room) =>
+            let encoded = read.and_then(|bytes| {
+                if form::type_of(stub) != Type::String
+                    || !stays_in_place(bytes.len(), dialect, &mut room)
                 {
-                    encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
-                    piece.string = Some(string);
+                    return self.encode_record(encoder, &mut piece.bytes, cold, &bytes);
                 }
-                Ok(bytes) => self.encode_record(encoder, &mut piece.bytes, cold, &bytes),
-                Err(error) => {
-                    debug_assert!(hold.has_region(), "a captured stub keeps its record");
-                    self.fail_to_read(piece.db, key, stub, error);
-                }
+                encode_string_head(&mut piece.bytes, key, bytes.len(), meta, dialect);
+                piece.string = Some(bytes);
+                Ok(())
+            });
+            if let Err(error) = encoded {
+                debug_assert!(hold.has_region(), "a captured stub keeps its record");
+                self.fail_to_read(piece.db, key, stub, error);
             }
             piece.end_record(write);
         }
@@ -380,11 +355,19 @@ impl Records {
         out: &mut Vec<u8>,
         cold: &ColdValue,
         bytes: &[u8],
-    ) {
-        form::with_record(cold.hold.stub(), bytes, |stored| {
+    ) -> Result<(), ReadError> {
+        let stub = cold.hold.stub();
+        // A string is encoded where it lies. Any other value is decoded first, and then copied.
+        let is_copied = form::type_of(stub) != Type::String;
+        let needed = if is_copied { form::thawed_bytes(stub) + bytes.len() } else { 0 };
+        let ask = || ledger::take::<holder::Cold>(needed).map_err(|_| ReadError::NoMemory);
+        let _room = (needed > ledger::step()).then(ask).transpose()?;
+
+        form::with_record(stub, bytes, |stored| {
             let mut buffer = TextBuffer::default();
             self.encode_one(encoder, out, &cold.key, value_ref(&stored, &mut buffer), &cold.meta);
         });
+        Ok(())
     }
 
     /// Claims the keys of the records that `scan` has read, and appends them to `pieces`. Any thread may call it.
@@ -395,27 +378,22 @@ impl Records {
         scan: &mut Scan<'_>,
         pieces: &mut Vec<Encoded>,
     ) -> io::Result<()> {
-        let mut encoder = KeysEncoder::new(self.form.dialect);
+        let mut encoder = self.encoder();
         let take = |db, entry: &Entry<'_>, hold| (db, self.cold_value(entry, hold));
         while let Some(mut record) = scan.next_record()? {
             let Some((db, cold)) = walker.claim(shards, &record, take) else { continue };
-            let Some(bytes) = record.open(cold.hold.stub()) else {
-                // The snapshot's thread reads it again, and reports the key if that fails too.
-                self.copies.push(db, Captured::Cold(cold), By::Change);
-                continue;
-            };
-
             let at = pieces.iter().position(|piece| piece.db == db).unwrap_or(pieces.len());
             pieces.extend((at == pieces.len()).then(|| Encoded::new(db)));
-            self.encode_record(&mut encoder, &mut pieces[at].bytes, &cold, bytes);
-            pieces[at].keys += 1;
+
+            let bytes = record.open(cold.hold.stub()).ok_or(ReadError::Damaged);
+            let out = &mut pieces[at].bytes;
+            match bytes.and_then(|bytes| self.encode_record(&mut encoder, out, &cold, bytes)) {
+                Ok(()) => pieces[at].keys += 1,
+                // The snapshot's thread tries it again, and reports the key if that fails too.
+                Err(_) => self.copies.push(db, Captured::Cold(cold), By::Change),
+            }
         }
         Ok(())
-    }
-
-    /// Queues the result of [`Records::encode_scanned`] for the next [`Records::drain`]. Snapshot thread only.
-    pub(super) fn add(&self, pieces: Vec<Encoded>) {
-        self.parts().encoded.extend(pieces);
     }
 
     fn cold_value(&self, entry: &Entry<'_>, hold: Hold) -> ColdValue {
@@ -484,7 +462,7 @@ impl Capture for Records {
         }
         let mut parts = self.parts();
         let meta = self.meta(&key.key, key.expiry, key.access, key.is_blessed);
-        let dialect = parts.dialect;
+        let dialect = self.dialect();
         let mut open = None;
         parts.write(key.db, |out| {
             open = Some(PartsEncoder::begin(out, &key.key, &key.head, &meta, &dialect));

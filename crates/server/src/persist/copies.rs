@@ -14,7 +14,7 @@
 //! An entry is copied in its arena layout; a single-page collection is copied as if it were inline.
 //! The scan copies whole pages of entries to shorten lock hold times. Large contiguous values are
 //! shared instead. Lane bytes are counted in steps of [`COUNTED`] to avoid contention on the
-//! counter. The scan's queue is drained after every step.
+//! counter. The scan's queue is drained after every step, or for [`super::encoders`] when a run is full.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -44,6 +44,8 @@ const COUNTED: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) db: DbIndex,
+    /// The queue that it has left; `None` for that of the scan.
+    lane: Option<usize>,
     /// The copied entries, concatenated.
     entries: Vec<u8>,
     /// Bytes of the copied pages.
@@ -61,8 +63,17 @@ pub(super) struct Run {
 impl Run {
     /// Whether to start a new run instead of reallocating this one under a lock.
     fn is_full(&self) -> bool {
-        self.len() + self.shared_bytes >= RUN_BYTES
-            || self.shared.len() + self.cold.len() >= RUN_SHARED
+        self.bytes() >= RUN_BYTES || self.shared.len() + self.cold.len() >= RUN_SHARED
+    }
+
+    /// The size of its entries and of the values that they share, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.len() + self.shared_bytes
+    }
+
+    /// Whether its values need neither the disk nor much memory to be encoded.
+    pub(super) fn has_only_small_values(&self) -> bool {
+        self.cold.is_empty() && self.bytes() < 2 * RUN_BYTES
     }
 
     /// Total size of the copied data, in bytes.
@@ -236,35 +247,43 @@ impl Copies {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Drains the entries copied by the scan, and with `with_lanes` those copied by writers. Passes
-    /// each buffer to `each`, then frees it. The buffers are sorted by database, starting with
-    /// `first`. Snapshot thread only.
+    /// Takes the runs of the scan, and with `with_lanes` those of writers. If `lets_fill`, the scan keeps a run that
+    /// has room. They are sorted by database, starting with `first`. Snapshot thread only.
     pub(super) fn take(
         &self,
         with_lanes: bool,
+        lets_fill: bool,
         first: Option<DbIndex>,
-        mut each: impl FnMut(&Run),
-    ) {
-        let lanes = if with_lanes { &self.lanes[..] } else { &[] };
+    ) -> Vec<Run> {
         let mut runs = Vec::new();
-        for lane in lanes.iter().chain([&self.walked]) {
+        for (index, lane) in self.lanes.iter().enumerate().filter(|_| with_lanes) {
             let taken = {
                 let mut queue = lane.0.lock();
                 self.bytes.fetch_sub(std::mem::take(&mut queue.reported), Ordering::Relaxed);
                 queue.unreported = 0;
                 std::mem::take(&mut queue.runs)
             };
-            runs.extend(taken.into_iter().map(|run| (lane, run)));
+            runs.extend(taken.into_iter().map(|run| Run { lane: Some(index), ..run }));
         }
 
-        runs.sort_by_key(|(_, run)| (Some(run.db) != first, run.db));
-        for (lane, mut run) in runs {
-            each(&run);
-            run.clear();
-            let mut queue = lane.0.lock();
-            if queue.spare.len() < SPARE {
-                queue.spare.push(run);
-            }
+        let walked = &mut self.walked.0.lock().runs;
+        let kept = walked.pop_if(|run| lets_fill && !run.is_full());
+        runs.append(walked);
+        walked.extend(kept);
+
+        runs.sort_by_key(|run| (Some(run.db) != first, run.db));
+        runs
+    }
+
+    /// Empties a run, and keeps its buffers for the queue that it came from.
+    pub(super) fn recycle(&self, mut run: Run) {
+        run.clear();
+        // The scan has no more runs than are on their way through the encoders.
+        let (lane, spare) =
+            run.lane.map_or((&self.walked, usize::MAX), |it| (&self.lanes[it], SPARE));
+        let mut queue = lane.0.lock();
+        if queue.spare.len() < spare {
+            queue.spare.push(run);
         }
     }
 }
@@ -293,7 +312,7 @@ mod tests {
     }
 
     /// Checks every copy of a run and notes its key.
-    fn read(run: &Run, seen: &mut Vec<u64>) {
+    fn read(copies: &Copies, run: Run, seen: &mut Vec<u64>) {
         run.for_each(|copy| {
             let n = u64::from_le_bytes(copy.key.try_into().expect("eight bytes"));
             assert_eq!(u64::from(run.db), n % 2);
@@ -304,6 +323,7 @@ mod tests {
             );
             seen.push(n);
         });
+        copies.recycle(run);
     }
 
     #[test]
@@ -322,11 +342,15 @@ mod tests {
             for n in 0..EACH {
                 push(&copies, n, By::Walk);
                 if n % 64 == 0 {
-                    copies.take(n % 1024 == 0, None, |run| read(run, &mut seen));
+                    for run in copies.take(n % 1024 == 0, n % 256 > 0, None) {
+                        read(&copies, run, &mut seen);
+                    }
                 }
             }
         });
-        copies.take(true, None, |run| read(run, &mut seen));
+        for run in copies.take(true, false, None) {
+            read(&copies, run, &mut seen);
+        }
         seen.sort_unstable();
         assert!(seen.into_iter().eq(0..(THREADS + 1) * EACH));
         assert_eq!(copies.bytes(), 0);

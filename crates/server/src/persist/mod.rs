@@ -3,7 +3,7 @@
 //! - [`aof`]: the append-only file;
 //! - [`capture`]: encoding captured entries as RDB records;
 //! - [`copies`]: the queues of captured entries;
-//! - [`sweep`]: the cold values of a snapshot, in the order of the disk;
+//! - [`encoders`]: the further threads of a snapshot;
 //! - [`save`]: writing the RDB file atomically;
 //! - [`sync`]: a snapshot for a replica;
 //! - [`load`]: RDB loading;
@@ -24,6 +24,7 @@ pub(crate) mod backup;
 mod capture;
 pub(crate) mod cold;
 mod copies;
+mod encoders;
 pub(crate) mod foreign_keys;
 pub(crate) mod home;
 pub(crate) mod identity;
@@ -40,7 +41,6 @@ pub(crate) mod safety_copies;
 pub(crate) mod save;
 mod share;
 pub(crate) mod spool;
-mod sweep;
 pub(crate) mod sync;
 
 use ochre_base::backlen::Backlen;

@@ -32,9 +32,10 @@ use ochre_resp::push_command;
 
 use super::aof::command_base;
 use super::capture::{Encoded, Records};
+use super::encoders::{self, Encoders};
 use super::load::{LINEAGE_FIELD, MEMBERSHIP_FIELD, NATIVE_FIELD, SHARD_FIELD};
 use super::share::Share;
-use super::{Form, Reader, aof, modes, sweep};
+use super::{Form, Reader, aof, modes};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason, temporary, unfinished_snapshot};
 
@@ -399,7 +400,8 @@ impl Cut {
         let mut result = self.write_head(is_aof_base, writer);
         let mut sections = Sections::default();
         let mut synced = 0;
-        let mut share = Share::new(&self.clock);
+        let encoders = Encoders::new(engine, &self.walker, records);
+        let mut share = Share::new(&self.clock, encoders::cpus_max());
         let log_start = engine.log.end();
 
         let mut step = || {
@@ -416,12 +418,14 @@ impl Cut {
                 self.is_for_replicas && backlog::is_falling_behind(engine, settings, log_start);
             records.skip_compression(is_late && writer.sink().0.is_underused());
             let is_pressed = is_late || records.is_pressed();
-            match drain(records, false, &self.sizes, &mut sections, writer) {
+            let cpus = if self.rests { share.cpus() } else { encoders::cpus_max() };
+            let encoders_time = encoders.allow(cpus);
+            match drain(records, &encoders, false, &self.sizes, &mut sections, writer) {
                 Ok(keys) => after_keys(engine, keys),
                 Err(error) => result = Err(error),
             }
             if self.rests {
-                share.rest(is_pressed);
+                share.rest(is_pressed, encoders_time);
             }
 
             if result.is_ok()
@@ -435,7 +439,7 @@ impl Cut {
                 records.give_up();
             }
         };
-        sweep::run(engine, &self.walker, records, self.rests, &mut step);
+        encoders.scan_regions(&mut step);
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), step);
 
         log::debug(&format!(
@@ -450,13 +454,13 @@ impl Cut {
         ));
 
         result?;
-        if records.is_given_up() && records.refusal().is_none() {
-            let why = if engine.saves.is_cancelled() { "cancelled" } else { "a value was lost" };
-            return Err(io::Error::other(why));
-        }
-
         let _last_step = Working::begin();
-        after_keys(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
+        if !records.is_given_up() {
+            after_keys(
+                engine,
+                drain(records, &encoders, true, &self.sizes, &mut sections, writer)?,
+            );
+        }
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
         }
@@ -464,6 +468,7 @@ impl Cut {
         // An unrepresentable value may be among the last records.
         match records.refusal() {
             Some(why) => Err(io::Error::other(why)),
+            None if records.is_given_up() => Err(io::Error::other("a value was lost")),
             None => Ok(()),
         }
     }
@@ -559,6 +564,7 @@ fn header(
 /// Writes the records that were captured so far. Returns the number of their keys.
 fn drain(
     records: &Records,
+    encoders: &Encoders,
     is_last: bool,
     sizes: &Sizes,
     sections: &mut Sections,
@@ -580,7 +586,7 @@ fn drain(
         run.string.iter().try_for_each(|string| writer.records(string))
     };
 
-    records.drain(is_last, current, |run| {
+    encoders.drain(is_last, current, |run| {
         let Ok(before) = keys else { return };
         keys = write(run).map(|()| before + run.keys);
         if keys.is_err() {

@@ -1,6 +1,6 @@
-//! CPU throttling of the snapshot thread.
+//! CPU throttling of a snapshot. Its thread rests, also for the time of its encoders, which then wait for it.
 //!
-//! On an idle machine the thread uses a full CPU. On a saturated one it would delay clients, so it
+//! On an idle machine it uses a full CPU, and gets one more whenever one is idle. On a saturated one it would delay clients, so it
 //! sleeps three times as long as it works, holding no lock. In between, the share adapts: it starts
 //! at the minimum, grows slowly while a CPU is idle, and drops quickly otherwise. Work slices are
 //! short, so the thread is unlikely to be preempted while holding a lock, and pipelined requests
@@ -47,12 +47,14 @@ pub(super) struct Share<'c> {
     clock: &'c Clock,
     /// The current share, in percent of one CPU.
     percent: u64,
-    /// The CPU quota of the container, in the same unit.
+    /// The most CPUs that the snapshot can use.
+    cpus_max: usize,
+    /// The CPU quota of the container, in percent of one CPU.
     quota: Option<u64>,
     pacer: Pacer,
     /// Start of the current work slice.
     worked_from_ns: Ticks,
-    /// The thread's CPU time at the start of the slice.
+    /// The snapshot's CPU time at the start of the slice.
     taken_ns: u64,
     last: Option<CpuSample>,
 }
@@ -66,45 +68,52 @@ struct CpuSample {
 }
 
 impl<'c> Share<'c> {
-    pub(super) fn new(clock: &'c Clock) -> Self {
-        let last = sample(clock);
+    pub(super) fn new(clock: &'c Clock, cpus_max: usize) -> Self {
+        let last = sample(clock, Duration::ZERO);
         let quota = platform::cpu_quota();
         Self {
             clock,
             percent: LEAST.min(most(quota, u64::MAX)),
+            cpus_max,
             quota,
             pacer: Pacer::default(),
             worked_from_ns: clock.ticks_ns(),
-            taken_ns: thread_ns(),
+            taken_ns: own_ns(Duration::ZERO),
             last,
         }
     }
 
-    /// Sleeps if the work slice is used up, unless `is_pressed`. No lock may be held.
-    pub(super) fn rest(&mut self, is_pressed: bool) {
+    /// Number of CPUs that the snapshot may use now.
+    pub(super) fn cpus(&self) -> usize {
+        if simulation::is_on() { self.cpus_max } else { (self.percent as usize / 100).max(1) }
+    }
+
+    /// Sleeps if the work slice is used up, unless `is_pressed`. No lock may be held. `encoders` is their CPU time so far.
+    pub(super) fn rest(&mut self, is_pressed: bool, encoders: Duration) {
         let now_ns = self.clock.ticks_ns();
         if (now_ns - self.worked_from_ns) < WORK_NS {
             return;
         }
         if let Some(last) = self.last.filter(|last| (now_ns - last.at_ns) >= POLL_INTERVAL_NS) {
-            self.last = sample(self.clock);
+            self.last = sample(self.clock, encoders);
             if let Some(now) = self.last {
                 let others = last.percent(&now, |it| it.others_ns);
-                self.percent = next(self.percent, &last, &now).min(most(self.quota, others));
+                let most = most(self.quota, others).min(100 * self.cpus_max as u64);
+                self.percent = next(self.percent, &last, &now).min(most);
             }
         }
-        debug_assert!((1..=100).contains(&self.percent));
+        debug_assert!(self.percent > 0);
         if self.percent < 100 && !is_pressed {
             // Use CPU time, not wall time: waiting for the disk or a CPU costs other threads
             // nothing.
-            let took = Duration::from_nanos(thread_ns().saturating_sub(self.taken_ns));
+            let took = Duration::from_nanos(own_ns(encoders).saturating_sub(self.taken_ns));
             let pace =
                 Pace { percent: self.percent, burst: Duration::ZERO, longest_rest: Duration::MAX };
             self.pacer.charge(pace, took, now_ns);
             thread::sleep(Duration::from_nanos(self.pacer.resumes_ns() - now_ns));
         }
         self.worked_from_ns = self.clock.ticks_ns();
-        self.taken_ns = thread_ns();
+        self.taken_ns = own_ns(encoders);
     }
 }
 
@@ -117,32 +126,38 @@ impl CpuSample {
 
 /// The highest share under a quota, of which the other threads use `others`.
 fn most(quota: Option<u64>, others: u64) -> u64 {
-    quota.map_or(100, |quota| (quota - quota / 10).saturating_sub(others).max(quota / 4).max(1))
+    quota
+        .map_or(u64::MAX, |quota| (quota - quota / 10).saturating_sub(others).max(quota / 4).max(1))
 }
 
 /// Computes the next share from two samples.
 fn next(percent: u64, last: &CpuSample, now: &CpuSample) -> u64 {
-    if last.percent(now, |it| it.others_ns) < BUSY {
-        100
-    } else if last.percent(now, |it| it.idle_ns) >= SPARE {
-        (percent + MORE).min(100)
+    let is_busy = last.percent(now, |it| it.others_ns) >= BUSY;
+    let idle = last.percent(now, |it| it.idle_ns);
+    // A further thread takes a whole CPU, and must still leave a spare one to a busy server.
+    if percent >= 100 && idle >= SPARE + if is_busy { 100 } else { 0 } {
+        percent + 100
+    } else if !is_busy {
+        percent.max(100)
+    } else if idle >= SPARE {
+        (percent + MORE).min(100).max(percent)
     } else {
         (percent / 2).max(LEAST)
     }
 }
 
-/// CPU time used by the calling thread, in nanoseconds.
-fn thread_ns() -> u64 {
-    thread_time().as_nanos() as u64
+/// CPU time used by the calling thread and its encoders, in nanoseconds.
+fn own_ns(encoders: Duration) -> u64 {
+    (thread_time() + encoders).as_nanos() as u64
 }
 
-fn sample(clock: &Clock) -> Option<CpuSample> {
+fn sample(clock: &Clock, encoders: Duration) -> Option<CpuSample> {
     if simulation::is_on() {
         return None;
     }
 
     let idle_ns = platform::idle_time().unwrap_or_default().as_nanos() as u64;
-    let others_ns = process_time().saturating_sub(thread_time()).as_nanos() as u64;
+    let others_ns = (process_time().as_nanos() as u64).saturating_sub(own_ns(encoders));
     Some(CpuSample { at_ns: clock.ticks_ns(), idle_ns, others_ns })
 }
 
@@ -173,16 +188,23 @@ mod tests {
     }
 
     #[test]
+    fn a_further_cpu_is_taken_only_if_one_stays_spare_for_a_busy_server() {
+        assert_eq!([after(100, 100, 5), after(200, 0, 5), after(50, 100, 5)], [200, 200, 100]);
+        assert_eq!([after(100, 150, 100), after(100, 160, 100)], [100, 200]);
+        assert_eq!([after(400, 70, 100), after(400, 10, 100)], [400, 200]);
+    }
+
+    #[test]
     fn idle_time_is_read_from_proc_stat() {
         let clock = Clock::new();
-        let first = sample(&clock).expect("there is a /proc/stat");
-        let second = sample(&clock).expect("there is a /proc/stat");
+        let first = sample(&clock, Duration::ZERO).expect("there is a /proc/stat");
+        let second = sample(&clock, Duration::ZERO).expect("there is a /proc/stat");
         assert!(second.at_ns >= first.at_ns && second.idle_ns >= first.idle_ns);
     }
 
     #[test]
     fn the_thread_leaves_a_quota_to_the_clients() {
         assert_eq!([0, 30, 90].map(|others| most(Some(100), others)), [90, 60, 25]);
-        assert_eq!([most(Some(50), 50), most(Some(1), 9), most(None, 400)], [12, 1, 100]);
+        assert_eq!([most(Some(50), 50), most(Some(1), 9), most(None, 400)], [12, 1, u64::MAX]);
     }
 }

@@ -58,7 +58,7 @@ const INHERITED: [table::Id; 4] = [
     table::id("value-compression"),
 ];
 /// With `maxdisk`, the extraction process spills from one byte in so many of the server's `maxmemory` on.
-const HOT_SHARE: u64 = 8;
+const EXTRACTION_SHARE: u64 = 8;
 /// Errors that concern one key only.
 const PER_KEY: [&str; 4] = [
     "MOVED ",
@@ -270,7 +270,7 @@ fn spawn(engine: &Engine, deletion: &Deletion) -> io::Result<(Extraction, UnixSt
     }
     let settings = engine.settings();
     if settings.maxdisk > 0 {
-        command.args(["--maxmemory", &(settings.maxmemory / HOT_SHARE).max(1).to_string()]);
+        command.args(["--maxmemory", &(settings.maxmemory / EXTRACTION_SHARE).max(1).to_string()]);
         command.args(["--maxdisk", &settings.maxdisk.to_string()]);
         command.arg("--cold-dir").arg(&settings.cold_dir);
     }

@@ -354,3 +354,23 @@ fn save_points_count_elements_as_redis_does() {
     };
     assert_eq!(counts(&Program::Ochre), recorded(commands, || counts(&Program::Redis7)));
 }
+
+#[test]
+fn several_threads_encode_small_keys_between_the_parts_of_large_ones() {
+    const TEXTS: usize = 10_000;
+
+    let dir = TempDir::new("encoders");
+    let server = dir.server(&["--loglevel", "debug"]);
+    let client = &mut server.client();
+    for db in 0..3 {
+        client.ok(&format!("SELECT {db}"));
+        fill(client, "", 3000);
+        client.ok(&format!("DEBUG POPULATE {TEXTS} text {}", 100 << db));
+    }
+    let digest = client.digest();
+    client.ok("DEBUG RELOAD");
+
+    assert_eq!(client.digest(), digest);
+    let has_cores = std::thread::available_parallelism().unwrap().get() > 1;
+    assert_eq!(server.log().contains("A snapshot uses one more thread"), has_cores);
+}
