@@ -138,7 +138,7 @@ const SECOND_TIER: &[Stage] = &[
             }),
             step(
                 "cold-applications",
-                "Sidekiq and BullMQ with every value cold",
+                "Sidekiq, BullMQ and the Spring shop with every value cold",
                 cold_applications,
             ),
             step("java-go", "the Java and Go clients through failovers", |tally| {
@@ -549,6 +549,7 @@ fn cold(tally: &mut Tally) -> Result<()> {
         // These set the limits themselves, and expect keys to be evicted, compressed or refused.
         "concurrency::order::one_moment::a_transaction_in_a_full_cache",
         "keys::cold::",
+        "keys::cold_overwrite::",
         "keys::cold_types::",
         "keys::compression::",
         "keys::eviction::",
@@ -614,7 +615,7 @@ fn packaged_server() -> Result<PathBuf> {
 pub(crate) fn test_shipped(server: &Path) -> Result<()> {
     /// These tests replace the server's disk, which only a build with debug assertions allows.
     const ON_TEST_DISK: &[&str] =
-        &["persistence::power_cut::", "persistence::failing_disk::", "persistence::cold_disk::"];
+        &["persistence::power_cut::", "persistence::failing_disk::", "persistence::cold_"];
 
     let mut report = Report::default();
     report.stage("shipped", |tally| {
@@ -645,8 +646,9 @@ fn clients(step: &str, tally: &mut Tally) -> Result<()> {
 }
 
 fn cold_applications(tally: &mut Tally) -> Result<()> {
-    let mut tests = conformance_of(&["applications", "tools"], &["sidekiq_runs", "bullmq_works"])?;
-    count_tests(tests.env("OCHRE_COLD", "always"), tally)
+    let names = ["sidekiq_runs", "bullmq_works", "the_spring_shop"];
+    let mut tests = conformance_of(&["applications", "tools", "java-go"], &names)?;
+    count_tests(tests.arg("--test-threads=1").env("OCHRE_COLD", "always"), tally)
 }
 
 fn bad_day(tally: &mut Tally) -> Result<()> {

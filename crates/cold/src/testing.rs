@@ -2,8 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
 
 use ochre_os::sync::Mutex;
 use ochre_os::thread;
@@ -16,19 +14,22 @@ use crate::store::{ColdStore, Device};
 pub struct MemoryDevice {
     /// The content.
     pub bytes: Mutex<Vec<u8>>,
-    /// Each write stores half of its bytes, and fails.
-    pub fails_writes: AtomicBool,
+    /// If set, each write stores half of its bytes, and fails with this error.
+    pub write_error: Mutex<Option<io::ErrorKind>>,
+    /// Number of the buffers that it has filled.
+    pub reads: Mutex<usize>,
 }
 
 impl Device for MemoryDevice {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let fails = self.fails_writes.load(SeqCst);
-        let bytes = if fails { &bytes[..bytes.len() / 2] } else { bytes };
+        let error = *self.write_error.lock();
+        let bytes = if error.is_some() { &bytes[..bytes.len() / 2] } else { bytes };
         self.bytes.lock()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
-        if fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        error.map_or(Ok(()), |kind| Err(kind.into()))
     }
 
     fn read_many(&self, reads: &mut [(u64, &mut [u8])]) -> Vec<io::Result<()>> {
+        *self.reads.lock() += reads.len();
         let bytes = self.bytes.lock();
         let read = |(offset, buffer): &mut (u64, &mut [u8])| {
             buffer.copy_from_slice(&bytes[*offset as usize..][..buffer.len()]);

@@ -1,8 +1,8 @@
 //! The store against a model, and on a device that fails or damages records.
 
 use std::collections::HashMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ochre_base::rng::Rng;
@@ -92,12 +92,37 @@ fn overwrites_of_ten_times_the_file_lose_no_value_and_leak_no_place() {
         }
 
         let mut all = keys.0.lock();
+        assert!(all.values().all(|hold| hold.stub().address() >= 1 << 40));
         assert_eq!(store.check(all.values().map(Hold::stub)), Some(0));
         all.clear();
         let figures = store.figures();
         assert!(figures.compacted_bytes > 0);
         assert_eq!((figures.live_bytes, figures.read_errors), (0, 0));
     }
+}
+
+/// A wait is measured in the bytes that compaction moves meanwhile, so that the machine's load does not count.
+#[test]
+fn overwrites_in_a_full_file_are_never_refused_and_wait_for_a_bounded_compaction() {
+    const BYTES: u64 = 4 << 20;
+    const RECORD: u64 = 1024;
+    let TestStore { store, .. } = &TestStore::start(BYTES as usize).unwrap();
+    let keys = Keys::compacted_in(store);
+    let set = |key| keys.set(store, key, &[1; 995]).unwrap();
+    // An overwrite needs room for its record before it releases the old one.
+    let count = store.figures().live_max / RECORD - 1;
+    (0..count).for_each(set);
+
+    let rng = &mut Rng::new(1);
+    for _ in 0..5 * BYTES / RECORD {
+        let before = store.figures().compacted_bytes;
+        set(rng.below(count));
+        let moved = store.figures().compacted_bytes - before;
+        assert!(moved < BYTES / 3, "{moved}");
+    }
+
+    let figures = store.figures();
+    assert!((1..3 * figures.spilled_bytes).contains(&figures.compacted_bytes), "{figures:?}");
 }
 
 #[test]
@@ -154,21 +179,24 @@ fn a_damaged_or_misplaced_record_fails_and_the_file_shows_no_value() {
 
 #[test]
 fn a_buffer_that_cannot_be_written_answers_reads_and_is_written_later() {
-    let TestStore { store, device } = &TestStore::start(MB).unwrap();
-    let keys = Keys::default();
-    device.fails_writes.store(true, SeqCst);
-    let set = |key| keys.set(store, key, &value(key, 0, 1000));
-    let refused = (0..).find(|key| set(*key).is_err()).unwrap();
-    assert_eq!(set(refused), Err(Refusal::Failing));
-    assert_eq!(store.ailment(), Some("its file of maxdisk cannot be written"));
-    assert_eq!(keys.get(store, 0).unwrap(), value(0, 0, 1000));
+    for error in [ErrorKind::StorageFull, ErrorKind::QuotaExceeded] {
+        let TestStore { store, device } = &TestStore::start(MB).unwrap();
+        let keys = Keys::default();
+        *device.write_error.lock() = Some(error);
+        let set = |key| keys.set(store, key, &value(key, 0, 1000));
+        let refused = (0..).find(|key| set(*key).is_err()).unwrap();
+        assert_eq!(set(refused), Err(Refusal::Failing));
+        assert_eq!(store.ailment(), Some("its file of maxdisk cannot be written"));
+        assert!(store.take_news().unwrap().ends_with(&error.to_string()));
+        assert_eq!(keys.get(store, 0).unwrap(), value(0, 0, 1000));
 
-    device.fails_writes.store(false, SeqCst);
-    while set(refused).is_err() {
-        std::thread::yield_now();
+        *device.write_error.lock() = None;
+        while set(refused).is_err() {
+            std::thread::yield_now();
+        }
+        (refused..400).for_each(|key| set(key).unwrap());
+        assert!((0..400).all(|key| keys.get(store, key) == Ok(value(key, 0, 1000))));
     }
-    (refused..400).for_each(|key| set(key).unwrap());
-    assert!((0..400).all(|key| keys.get(store, key) == Ok(value(key, 0, 1000))));
 }
 
 #[test]
@@ -204,4 +232,23 @@ fn a_stop_of_the_process_does_not_use_up_the_patience() {
 
     let looks = (1..=50).map(|tick| clock.at(Duration::from_millis(160_000 + 100 * tick)));
     assert!(looks.max().unwrap() >= began + PATIENCE);
+}
+
+#[test]
+fn fetches_that_wait_for_one_record_share_a_read() {
+    let TestStore { store, device } = &TestStore::start(MB).unwrap();
+    let keys = Keys::default();
+    (0..400).for_each(|key| keys.set(store, key, &value(key, 0, 1000)).unwrap());
+    let stub = keys.0.lock()[&0].stub();
+
+    let stall = device.bytes.lock();
+    let fetches =
+        Vec::from_iter((0..30).map(|_| store.fetch(vec![stub], std::task::Waker::noop().clone())));
+    drop(stall);
+    while !fetches.iter().all(crate::Fetch::has_ended) {
+        std::thread::yield_now();
+    }
+
+    assert!(fetches.iter().all(|it| *it.get(stub).unwrap().unwrap() == value(0, 0, 1000)));
+    assert!((1..=2).contains(&*device.reads.lock()), "one read before the stall, and one after it");
 }

@@ -1,6 +1,7 @@
 //! With `maxdisk`, values move to a disk, and no client can tell: R3.8.
 //!
-//! `cold_types` has the other types than strings. `persistence/cold_disk` has the tests of a disk that fails, and `process/cold_limit` those of a full container.
+//! `cold_types` has the other types than strings, and `cold_overwrite` the reuse of the file. `persistence/cold_*` has
+//! the tests of a disk that fails or hangs, and `process/cold_*` those of a full container.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,6 +12,16 @@ use ochre_testkit::{Client, Program, Server, TempDir, Value};
 use crate::observability::findings;
 use crate::persistence::undo;
 use crate::support::{await_blocked, reply_text};
+
+/// The values of `repl-diskless-load`.
+pub(crate) const DISKLESS_LOADS: [&str; 4] =
+    ["disabled", "on-empty-db", "swapdb", "flush-before-load"];
+
+/// The commands that read no value of the key `k`. `s` is a hot set.
+pub(crate) const WITHOUT_THE_DISK: &str = "TYPE k;EXISTS k;TTL k;EXPIRE k 100;PEXPIRETIME k;PERSIST k;TOUCH k;WATCH k;\
+    UNWATCH;DEL k;UNLINK k;SCAN 0 TYPE string;KEYS *;RANDOMKEY;DBSIZE;MEMORY USAGE k;OBJECT IDLETIME k;MSET k 1;\
+    MSETNX k 1;SETEX k 9 v;SET k v KEEPTTL;SETNX k v;SUNIONSTORE k s;ZUNIONSTORE k 1 s;SORT s STORE k;RENAME s k;\
+    SWAPDB 0 1;FLUSHDB";
 
 /// A server with a file of cold values. That is under `target`, because the system's temporary directory may be memory.
 pub(crate) struct Cold {
@@ -65,7 +76,7 @@ pub(crate) fn value(n: usize, bytes: usize) -> String {
 }
 
 /// Runs one command for each number, in pipelines, and shows each reply to `check`.
-pub(super) fn pipeline(
+pub(crate) fn pipeline(
     client: &mut Client,
     numbers: Range<usize>,
     command: impl Fn(usize) -> Vec<String>,
@@ -127,7 +138,22 @@ pub(crate) fn is_cold(client: &mut Client, key: &str) -> bool {
     reply_text(client, &["DEBUG", "OBJECT", key]).ends_with(" cold:1")
 }
 
-fn assert_nothing_is_left(client: &mut Client) {
+/// Stores values of `bytes` until compaction has moved more than `amount`. Every second one is overwritten, so each
+/// new region stays half full, and an emptier one is compacted first. The server must spill always.
+pub(crate) fn compact(client: &mut Client, bytes: usize, amount: u64) {
+    let set = |n: usize| {
+        let key = if n.is_multiple_of(2) { "overwritten".into() } else { format!("kept{n}") };
+        vec!["SET".into(), key, value(n, bytes)]
+    };
+    let mut next = 0;
+    wait_until("compaction has moved enough", || {
+        pipeline(client, next..next + 20, set, |_, reply| assert_eq!(reply.error(), None));
+        next += 20;
+        figure(client, "compacted_bytes") > amount
+    });
+}
+
+pub(crate) fn assert_nothing_is_left(client: &mut Client) {
     wait_until("all records are free", || figure(client, "live_bytes") == 0);
     assert_eq!((figure(client, "keys"), client.integer("DEBUG COLD CHECK")), (0, 0));
 }
@@ -160,20 +186,23 @@ fn values_that_are_used_again_become_hot() {
     let Cold { client, .. } =
         &mut Cold::start("--maxmemory 6mb --maxdisk 64mb --maxmemory-policy allkeys-lfu");
     fill(client, 0..2000, 10_000);
-    wait_until("the new hot set is in memory", || {
-        let reads = figure(client, "reads");
-        assert_filled(client, 0..100, 10_000);
-        figure(client, "reads") < reads + 5
-    });
+    // Memory holds four such sets, so the later ones must displace values that were in much use.
+    for start in (0..600).step_by(100) {
+        wait_until("the new hot set is in memory", || {
+            let reads = figure(client, "reads");
+            let length = |n| vec!["STRLEN".into(), format!("key{n}")];
+            let is_right = |_, reply| assert_eq!(reply, Value::Integer(10_000));
+            pipeline(client, start..start + 100, length, is_right);
+            figure(client, "reads") < reads + 5
+        });
+    }
+    assert_filled(client, 500..600, 10_000);
 }
 
 #[test]
 fn commands_on_keys_read_no_value() {
     let Cold { client, .. } = &mut Cold::always();
-    let lines = "TYPE k;EXISTS k;TTL k;EXPIRE k 100;PEXPIRETIME k;PERSIST k;TOUCH k;WATCH k;UNWATCH;DEL k;UNLINK k;\
-        SCAN 0 TYPE string;KEYS *;RANDOMKEY;DBSIZE;MEMORY USAGE k;OBJECT IDLETIME k;MSET k 1;MSETNX k 1;SETEX k 9 v;\
-        SET k v KEEPTTL;SETNX k v;SUNIONSTORE k s;ZUNIONSTORE k 1 s;SORT s STORE k;RENAME s k;SWAPDB 0 1;FLUSHDB";
-    for line in lines.split(';') {
+    for line in WITHOUT_THE_DISK.split(';') {
         for before in ["DEBUG COLD NORMAL", "DEL s", "SADD s 1", "DEBUG COLD ALWAYS"] {
             client.line(before);
         }
@@ -286,6 +315,26 @@ fn a_full_file_refuses_writes_until_maxdisk_grows() {
 }
 
 #[test]
+fn maxdisk_grows_beside_a_writer_and_a_reader() {
+    let Cold { server, client, .. } = &mut Cold::start("--maxmemory 6mb --maxdisk 8mb");
+    let [mut writer, mut reader] = [(); 2].map(|()| server.client());
+    fill(client, 0..1000, 4000);
+    for step in 0..12 {
+        let start = 250 * step;
+        std::thread::scope(|scope| {
+            scope.spawn(|| fill(&mut writer, start + 1000..start + 1250, 4000));
+            scope.spawn(|| assert_filled(&mut reader, start..start + 250, 4000));
+            wait_until("the writer has begun", || client.integer("DBSIZE") > start as i64 + 1000);
+            client.ok(&format!("CONFIG SET maxdisk {}mb", 10 + 2 * step));
+        });
+    }
+
+    assert!(figure(client, "live_bytes") > 8 << 20);
+    assert_filled(client, 0..4000, 4000);
+    assert_eq!(client.integer("DEBUG COLD CHECK"), 0);
+}
+
+#[test]
 fn a_cache_evicts_only_what_the_full_file_cannot_take() {
     let Cold { client, .. } =
         &mut Cold::start("--maxmemory 6mb --maxdisk 16mb --maxmemory-policy allkeys-lru");
@@ -331,6 +380,16 @@ fn data_of_many_times_the_memory_survives_each_kind_of_restart() {
         assert!(figure(&mut client, "keys") > 2400);
         assert_eq!(client.digest(), digest);
     }
+    for more in ["--appendonly yes", "--appendonly no"] {
+        let more = format!("--maxmemory 6mb --maxdisk 16mb --maxmemory-policy allkeys-lru {more}");
+        let mut server = dir.start(&options(&cold, &more));
+        assert_eq!(server.await_exit(), Some(1));
+        let log = server.log();
+        let needed =
+            log.split("needs a maxdisk of about ").nth(1).unwrap_or_else(|| panic!("{log}"));
+        let needed: u32 = needed.split(' ').next().unwrap().parse().unwrap();
+        assert!((38..=64).contains(&needed), "{log}");
+    }
     for program in Program::ochre_and(&[crate::REDIS]) {
         let server = dir.run(&program, &[]);
         let client = &mut server.client();
@@ -345,7 +404,7 @@ fn a_replica_gets_cold_values_that_change_during_its_synchronization() {
     let Cold { server, client, .. } = &mut Cold::start(options);
     fill(client, 0..1500, 10_000);
 
-    for load in ["disabled", "swapdb", "on-empty-db"] {
+    for load in DISKLESS_LOADS {
         let Cold { client: replica, .. } =
             &mut Cold::start(&format!("{options} --repl-diskless-load {load}"));
         replica.follow(server.port());
@@ -387,6 +446,7 @@ fn a_replica_keeps_the_writes_during_its_synchronization_in_a_file() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask ci slow"]
 fn an_undo_brings_back_many_times_the_memory() {
     for policy in ["noeviction", "allkeys-lru"] {
         let options =

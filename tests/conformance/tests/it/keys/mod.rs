@@ -3,6 +3,7 @@
 
 mod cache;
 pub(crate) mod cold;
+mod cold_overwrite;
 mod cold_types;
 mod compression;
 mod defrag;

@@ -7,27 +7,27 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Value};
 
 use super::machine::{Life, Machine, Stall, fail};
-use crate::keys::cold::{assert_filled, figure, fill, fill_until_refused};
+use crate::keys::cold::{assert_filled, figure, fill, fill_until_refused, pipeline, value};
 use crate::replication::replica::ochre;
 use crate::support::reply_text;
 
-const BYTES: usize = 2000;
+pub(super) const BYTES: usize = 2000;
 
 /// A server on the test disk.
-struct Bench {
-    life: Life,
-    disk: TestDisk,
+pub(super) struct Bench {
+    pub(super) life: Life,
+    pub(super) disk: TestDisk,
     _machine: Machine,
 }
 
-fn start(options: &str) -> Bench {
+pub(super) fn start(options: &str) -> Bench {
     let machine = Machine::new("--enable-debug-command yes --repl-diskless-sync-delay 0");
     let disk = TestDisk::new(machine.empty_image());
     Bench { life: machine.start(&disk, options), disk, _machine: machine }
 }
 
 /// Makes the first 20 keys cold, with their values on the disk, and stores the hot key `hot`.
-fn spill(server: &mut Client, writer: &mut Client) {
+pub(super) fn spill(server: &mut Client, writer: &mut Client) {
     server.ok("DEBUG COLD ALWAYS");
     wait_until("the write buffers have been written", || {
         fill(writer, 0..20, BYTES);
@@ -45,13 +45,13 @@ fn spill(server: &mut Client, writer: &mut Client) {
     writer.ok("SET hot 1");
 }
 
-fn with_cold_keys(options: &str) -> Bench {
+pub(super) fn with_cold_keys(options: &str) -> Bench {
     let mut bench = start(&format!("--maxmemory 1gb --maxdisk 1mb {options}"));
     spill(&mut bench.life.client, &mut bench.life.server.client());
     bench
 }
 
-fn is_read(call: &Call) -> bool {
+pub(super) fn is_read(call: &Call) -> bool {
     call.operation == Operation::ReadAt
 }
 
@@ -85,25 +85,6 @@ fn hot_keys_go_on_while_reads_hang_and_a_late_read_does_not_undo_a_write() {
     let lengths = readers.map(|mut reader| reader.reply().integer().unwrap());
     assert_eq!(lengths[..3], [1, 4, BYTES as i64 + 1]);
     assert_eq!(client.shown("GET key1"), r#""new!""#);
-}
-
-#[test]
-fn a_flush_and_a_swap_pass_a_read_that_hangs() {
-    for (line, is_left) in [("FLUSHALL", false), ("SWAPDB 0 1", true)] {
-        let Bench { life: Life { server, client, .. }, disk, .. } = &mut with_cold_keys("");
-        let stall = Stall::new(disk, is_read);
-        let mut reader = server.client();
-        reader.send(&["GET", "key0"]);
-        stall.await_call();
-        client.ok(line);
-        drop(stall);
-
-        assert_eq!(reader.reply(), Value::NullBulk);
-        assert_eq!(
-            (figure(client, "live_bytes") > 0, client.integer("DEBUG COLD CHECK")),
-            (is_left, 0)
-        );
-    }
 }
 
 #[test]
@@ -255,4 +236,27 @@ fn writers_wait_for_a_slow_disk_and_readers_go_on() {
     });
     assert_eq!(client.stat("evicted_keys"), 0);
     assert_filled(client, 0..1000, 10_000);
+}
+
+#[test]
+fn writers_of_sets_wait_for_a_slow_disk_within_maxmemory() {
+    let Bench { life: Life { server, client, .. }, disk, .. } =
+        &mut start("--maxmemory 6mb --maxdisk 16mb --maxmemory-policy allkeys-lru");
+    let add = |n| {
+        let members = (0..50).map(|member| value(member, 190));
+        Vec::from_iter(["SADD".into(), format!("set{n}")].into_iter().chain(members))
+    };
+    let has_all = |n, reply| assert_eq!(reply, Value::Integer(50), "set{n}");
+
+    let stall = Stall::new(disk, |call| call.operation == Operation::WriteAt);
+    std::thread::scope(|scope| {
+        let mut writer = server.client();
+        scope.spawn(move || pipeline(&mut writer, 0..1000, add, has_all));
+        wait_until("it waits", || reply_text(client, &["CLIENT", "LIST"]).contains("wait=spill"));
+        let used: u64 = client.info("memory", "used_memory").parse().unwrap();
+        assert!(used < 10 << 20 && client.integer("DBSIZE") < 1000, "{used}");
+        drop(stall);
+    });
+    assert_eq!(client.stat("evicted_keys"), 0);
+    pipeline(client, 0..1000, |n| vec!["SCARD".into(), format!("set{n}")], has_all);
 }

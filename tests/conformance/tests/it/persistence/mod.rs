@@ -5,6 +5,8 @@ mod backups;
 mod buckets;
 mod check_tools;
 mod cold_disk;
+mod cold_leader;
+mod cold_stalls;
 mod crash;
 mod damage;
 mod disk_faults;

@@ -4,7 +4,7 @@ use ochre_testkit::raw::{wait_for, wait_until};
 use ochre_testkit::{Client, ControlGroup, Program, Server, TempDir, Value, free_port};
 
 use super::pressure::MB;
-use crate::keys::cold::{assert_filled, cold_dir, figure, fill};
+use crate::keys::cold::{DISKLESS_LOADS, assert_filled, cold_dir, figure, fill};
 use crate::persistence::undo;
 
 const MAXMEMORY: u64 = 40 * MB;
@@ -74,6 +74,27 @@ fn the_data_survives_a_save_a_rewrite_restarts_and_an_undo() {
     assert_filled(client, 0..KEYS, BYTES);
     assert!(figure(client, "keys") as usize > KEYS * 9 / 10);
     assert_eq!(host.group.oom_kills(), 0);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask ci cold-limit"]
+fn a_replica_loads_the_data_with_each_repl_diskless_load() {
+    let source = Host::new();
+    let primary = source.start(&["--repl-diskless-sync-delay", "0"]);
+    fill_at_full_speed(&primary);
+
+    for load in DISKLESS_LOADS {
+        let host = Host::new();
+        let replica = host.start(&["--repl-diskless-load", load]);
+        let copy = &mut replica.client();
+        copy.follow(primary.port());
+        copy.await_link();
+        assert_filled(copy, 0..KEYS, BYTES);
+        assert!(figure(copy, "keys") as usize > KEYS * 9 / 10, "{load}");
+        assert_eq!(host.group.oom_kills(), 0, "{load}");
+    }
+    assert_eq!(primary.client().stat("sync_full"), DISKLESS_LOADS.len() as i64);
+    assert_eq!(source.group.oom_kills(), 0);
 }
 
 #[test]

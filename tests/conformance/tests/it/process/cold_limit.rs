@@ -6,7 +6,8 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Server, TempDir, Value, tier};
 
 use super::pressure::{MB, assert_peak_below, container};
-use crate::keys::cold::{assert_filled, cold_dir, figure, fill, options};
+use crate::keys::cold::{assert_filled, cold_dir, figure, fill, options, pipeline, value};
+use crate::support::reply_text;
 
 /// The container that the documentation gives for a `maxmemory` of 16 MB.
 const CONTAINER: u64 = 38 * MB;
@@ -83,4 +84,40 @@ fn a_script_changes_more_than_fits_and_so_do_its_replica_and_its_aof() {
     wait_until("it has loaded", || client.line("DBSIZE").error().is_none());
     assert_eq!(client.digest(), digest);
     assert_peak_below(&restarted, CONTAINER);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn the_deletion_of_half_of_the_slots_and_the_compaction_after_it_keep_the_limit() {
+    const KEYS: usize = 160_000;
+    if !tier::has_from_linux("the size of anonymous memory") {
+        return;
+    }
+    // The keys almost fill the share of the file that values may have.
+    let dir = cold_dir();
+    let server = start(&dir, "--cluster-enabled yes --maxdisk 224mb");
+    let client = &mut server.client();
+    client.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    wait_until("it serves", || {
+        reply_text(client, &["CLUSTER", "INFO"]).contains("cluster_state:ok")
+    });
+    fill(client, 0..KEYS, 1000);
+
+    let flush = |slot: usize| vec!["CLUSTER".into(), "FLUSHSLOT".into(), slot.to_string()];
+    pipeline(client, 0..8192, flush, |_, reply| assert_eq!(reply.error(), None));
+    let dropped = KEYS - client.integer("DBSIZE") as usize;
+    assert!(dropped.abs_diff(KEYS / 2) < KEYS / 100, "{dropped}");
+
+    // Each region is half dead, so only compaction makes room for as many new keys.
+    fill(client, KEYS..KEYS + dropped, 1000);
+    assert!(figure(client, "compacted_bytes") > 0);
+    let is_kept = |n, reply: Value| {
+        assert!(
+            reply == Value::NullBulk || reply.bytes() == Some(value(n, 1000).as_bytes()),
+            "key{n}"
+        );
+    };
+    pipeline(client, 0..KEYS / 8, |n| vec!["GET".into(), format!("key{n}")], is_kept);
+    assert_eq!((client.integer("DBSIZE"), figure(client, "read_errors")), (KEYS as i64, 0));
+    assert_peak_below(&server, CONTAINER);
 }
