@@ -15,10 +15,11 @@ mod unknown_outcomes;
 use std::path::Path;
 use std::process::Command;
 
-use ochre_conformance::libraries::{go_module, java, python_script, run};
+use ochre_conformance::libraries::{go_module, java, python_script, run, scripts};
 use ochre_testkit::{NO_PASSWORD, Program, Server};
 
 use crate::REDIS;
+use crate::keys::cold::cold_dir;
 use crate::support::text_of;
 use deployment::{Deployment, Topology};
 use program::{Outcomes, Running, both_languages};
@@ -163,10 +164,21 @@ fn the_suite_of_go_redis_has_only_the_known_failures() {
 #[ignore = "needs Java and Go: cargo xtask ci java-go"]
 fn the_spring_shop_sells_exactly_its_stock_through_a_failover() {
     let shop = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/spring-shop");
+    let server = Program::Ochre.find().unwrap();
     let mut maven = Command::new("mvn");
-    maven
-        .args(["--batch-mode", "--no-transfer-progress", "test"])
-        .env("OCHRE_SERVER", Program::Ochre.find().unwrap());
+    maven.args(["--batch-mode", "--no-transfer-progress", "test"]).env("OCHRE_SERVER", &server);
+
+    // The shop starts its servers itself, so in the step `cold-applications` a script gives them the mode: R3.8.
+    let cold = std::env::var_os("OCHRE_COLD").map(|_| cold_dir());
+    if let Some(dir) = &cold {
+        maven.env("OCHRE_SERVER", scripts().join("java/cold-server.sh"));
+        maven.env("COLD_SERVER", &server).env("COLD_DIR", dir.path());
+    }
+
     let output = run(maven.current_dir(shop));
     assert!(output.contains("Tests run: 4, Failures: 0, Errors: 0, Skipped: 0"), "{output}");
+    if let Some(dir) = cold {
+        let ports = std::fs::read_to_string(dir.join("ports")).unwrap();
+        assert_eq!(ports.lines().count(), 4 * 3, "each test has three servers with the mode");
+    }
 }
