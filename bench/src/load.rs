@@ -1,6 +1,8 @@
 //! A pipelined loader: the same commands in the same order on every run.
 
 use anyhow::{Context, Result, bail};
+use mio::net::TcpStream;
+use mio::{Interest, Poll, Token};
 use ochre_testkit::push_command;
 use ochre_testkit::{Client, Server, line};
 
@@ -42,6 +44,20 @@ fn check(client: &mut Client, replies: usize, batch: &[&[String]]) -> Result<()>
         }
     }
     Ok(())
+}
+
+/// Registers a connection of a load generator with its event loop.
+pub(crate) fn polled(
+    stream: std::net::TcpStream,
+    poll: &Poll,
+    token: Token,
+    interest: Interest,
+) -> Result<TcpStream> {
+    stream.set_nodelay(true)?;
+    stream.set_nonblocking(true)?;
+    let mut stream = TcpStream::from_std(stream);
+    poll.registry().register(&mut stream, token, interest)?;
+    Ok(stream)
 }
 
 /// A bijection on 64 bits that spreads consecutive numbers (the finaliser of SplitMix64).

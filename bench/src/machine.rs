@@ -17,10 +17,20 @@ pub(crate) fn rss_bytes(pid: u32) -> Result<u64> {
 
 /// Resident bytes of a process, without its code and other mapped files.
 pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let kb = line.and_then(|line| line.split_whitespace().next()).context("no RssAnon")?;
-    Ok(kb.parse::<u64>()? * 1024)
+    Ok(field(pid, "status", "RssAnon:")? * 1024)
+}
+
+/// Bytes that a process has written to disks so far, including those still in the page cache.
+pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
+    field(pid, "io", "write_bytes:")
+}
+
+/// Reads the number after `label` in a file of `/proc/PID`.
+fn field(pid: u32, file: &str, label: &str) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label));
+    let number = line.and_then(|line| line.split_whitespace().next());
+    Ok(number.with_context(|| format!("{file} has no {label}"))?.parse()?)
 }
 
 /// Nanoseconds that all CPUs have been busy so far.

@@ -9,6 +9,7 @@
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]);
 //! * `indexing`: a search index of a million documents under steady updates ([`indexing`]);
+//! * `cold`: more data than memory, beside Kvrocks and memcached in equal control groups ([`cold`]);
 //! * `train`: no measurement, but the loads for profile-guided optimization ([`train`]).
 //!
 //! Without a name all measurements run, and without `--ochre` a release build of the server is made.
@@ -19,6 +20,7 @@
 
 mod cache;
 mod chart;
+mod cold;
 mod collections;
 mod driver;
 mod failover;

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [headline] [speed] [failover] [memory] [cache] [persistence] [slow] [modules] \
-    [indexing] [train] [--only NAME,NAME] [--pairs N] [--seconds S] [--ochre PATH] [--peer PATH] [--client PATH] \
-    [--results DIR] [--page FILE]";
+    [indexing] [cold] [train] [--only NAME,NAME] [--pairs N] [--seconds S] [--keys N] [--ochre PATH] [--peer PATH] \
+    [--client PATH] [--results DIR] [--page FILE]";
 
 /// One part of the benchmark.
 type Part = fn(&Options) -> Result<()>;
 
 /// The parts that measure, by their names on the command line. They all run if none is named.
-const PARTS: [(&str, Part); 9] = [
+const PARTS: [(&str, Part); 10] = [
     ("headline", crate::headline::run),
     ("speed", crate::speed::run),
     ("failover", crate::failover::run),
@@ -25,6 +25,7 @@ const PARTS: [(&str, Part); 9] = [
     ("slow", crate::slow::run),
     ("modules", crate::modules::run),
     ("indexing", crate::indexing::run),
+    ("cold", crate::cold::run),
 ];
 
 const TRAIN: (&str, Part) = ("train", crate::train::run);
@@ -48,6 +49,8 @@ pub(crate) struct Options {
     pub(crate) pairs: usize,
     /// Duration of one run, in seconds.
     pub(crate) seconds: f64,
+    /// Number of keys in the main loads of `cold`. Its other loads have a share of them.
+    pub(crate) keys: usize,
     /// Names of the workloads or shapes to run; all when empty.
     pub(crate) only: Vec<String>,
     /// The directory for all tables and charts.
@@ -71,6 +74,7 @@ impl Options {
             client: PathBuf::new(),
             pairs: 10,
             seconds: 1.0,
+            keys: 1_000_000,
             only: Vec::new(),
             results: root.join("../target/bench"),
             page: root.join("../docs/performance.md"),
@@ -91,6 +95,7 @@ impl Options {
                 Long("seconds") => {
                     options.seconds = options.noted("--seconds", &mut args)?.parse()?;
                 }
+                Long("keys") => options.keys = options.noted("--keys", &mut args)?.parse()?,
                 Long("only") => {
                     let names = options.noted("--only", &mut args)?;
                     options.only = names.split(',').map(str::to_owned).collect();

@@ -88,6 +88,8 @@ pub(crate) fn both_tiers() -> Result<()> {
     for (prefix, family, release) in DEBIAN_PEERS {
         debian_peer(prefix, family, release)?;
     }
+    conda_program("kvrocks", "kvrocks")?;
+    memcached()?;
     redis_stack()?;
     nightly_components()
 }
@@ -281,6 +283,20 @@ fn debian_peer(prefix: &str, family: &str, release: &str) -> Result<()> {
         write_wrapper(&bin.join(format!("{prefix}-{tool}")), &format!("{line} \"$@\""))?;
     }
     Ok(())
+}
+
+/// Unpacks memcached for `ochre-bench cold`, because Debian would start it as a service.
+fn memcached() -> Result<()> {
+    let wrapper = peers_bin()?.join("memcached");
+    if wrapper.exists() {
+        return Ok(());
+    }
+    println!("installing memcached");
+    let tree = peers_bin()?.with_file_name("memcached");
+    unpack(&tree, "bookworm", &["download", "memcached", "libevent-2.1-7", "libsasl2-2"])?;
+    let libraries = tree.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+    let program = tree.join("usr/bin/memcached");
+    write_wrapper(&wrapper, &format!("env LD_LIBRARY_PATH={libraries:?} {program:?} \"$@\""))
 }
 
 /// Unpacks Redis Stack 7.4.1, which has JSON, search and time series. Only PyPI has its binaries.

@@ -16,6 +16,7 @@ use ochre_resp::push_command;
 use ochre_testkit::Server;
 
 use crate::chart::{self, Panel};
+use crate::load::polled;
 use crate::machine;
 use crate::options::{CONTESTANTS, Options};
 use crate::report::{self, Table};
@@ -217,10 +218,7 @@ impl Connection {
     }
 
     fn new(stream: std::net::TcpStream, poll: &Poll, index: usize) -> Result<Self> {
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        let mut stream = TcpStream::from_std(stream);
-        poll.registry().register(&mut stream, Token(index), Interest::READABLE)?;
+        let stream = polled(stream, poll, Token(index), Interest::READABLE)?;
         Ok(Self { stream, input: Vec::new(), planned_s: 0.0 })
     }
 
