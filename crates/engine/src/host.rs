@@ -93,6 +93,12 @@ pub trait Storage {
         None
     }
 
+    /// The free bytes in the data directory, as of the last [`Host::data_directory_error`]; `None` unless the
+    /// server has `maxdisk` and keeps files.
+    fn data_directory_free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Saves a snapshot to the configured file on the calling thread.
     fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()>;
 

@@ -117,6 +117,9 @@ fn symptoms(server: &Observed, out: &mut Report) {
     if let Some(error) = engine.host.data_directory_error(&server.runtime.settings) {
         fields!(out, DATA_DIRECTORY_ERROR: error);
     }
+    if let Some(bytes) = engine.host.data_directory_free_bytes() {
+        fields!(out, DATA_DIRECTORY_FREE_BYTES: bytes);
+    }
 }
 
 /// Reports what the replicas have gone through lately.

@@ -28,16 +28,37 @@ struct State {
     began: Option<Duration>,
     /// The result of the last check that has returned.
     error: Option<String>,
+    /// The free space that the last check has found. It is measured only with `maxdisk`.
+    free_bytes: Option<u64>,
 }
 
 impl Checks {
     /// The reason why no snapshot could be written, if save points ask for one.
     pub(crate) fn error(&self, settings: &Settings) -> Option<String> {
-        if !is_needed(settings) {
+        let saves = is_needed(settings);
+        let rewrites = settings.append_only && !ochre_os::simulation::is_on();
+        let measures = settings.maxdisk > 0 && (saves || rewrites);
+        if !measures {
+            self.0.0.lock().free_bytes = None;
+        }
+        if !saves && !measures {
             return None;
         }
+
         let dir = settings.dir.clone();
-        self.run(monotonic(), move || error_of(&dir))
+        let shared = Arc::clone(&self.0);
+        self.run(monotonic(), move || {
+            if measures {
+                let free_bytes = ochre_disk::space(&dir).ok().map(|space| space.free);
+                shared.0.lock().free_bytes = free_bytes;
+            }
+            error_of(&dir).filter(|_| saves)
+        })
+    }
+
+    /// The free space that [`Checks::error`] has last found.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.0.0.lock().free_bytes
     }
 
     fn run(
@@ -58,7 +79,8 @@ impl Checks {
         let shared = Arc::clone(&self.0);
         let started = instance::spawn("dir-check", move || {
             let error = check();
-            *shared.0.lock() = State { began: None, error };
+            let mut state = shared.0.lock();
+            (state.began, state.error) = (None, error);
             shared.1.notify_all();
         });
         if let Err(error) = started {

@@ -267,6 +267,10 @@ impl Storage for Process {
         self.directory_checks.error(settings)
     }
 
+    fn data_directory_free_bytes(&self) -> Option<u64> {
+        self.directory_checks.free_bytes()
+    }
+
     fn save(&self, engine: &'static Engine, claim: Claim) -> io::Result<()> {
         save::save(engine, claim)
     }
