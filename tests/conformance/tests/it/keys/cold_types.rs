@@ -4,7 +4,12 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
 
 use super::cold::{Cold, figure, is_cold, pipeline, value};
+use super::twins::Twins;
+use crate::replication::replica::ochre;
 use crate::support::{await_blocked, reply_text};
+use crate::{PrintSeed, seed};
+use ochre_testkit::generator::{Generator, SHORT_TTL};
+use ochre_testkit::time;
 
 /// The commands that add an element to the key `k`, with `#` for its number.
 const ADDS: [&str; 5] = [
@@ -186,4 +191,39 @@ fn a_replica_reads_the_values_of_a_batch_without_its_locks() {
     assert_eq!((figure(replica, "reads"), figure(replica, "keys")), (3000, 3000));
     assert!(figure(replica, "reads_in_place") < 100);
     assert_eq!(replica.digest(), writer.digest());
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci slow"]
+fn the_generator_gets_the_replies_of_a_plain_server() {
+    const GROUPS: &[&str] = &[
+        "string",
+        "bitmap",
+        "hyperloglog",
+        "generic",
+        "hash",
+        "list",
+        "set",
+        "sorted-set",
+        "geo",
+        "json",
+    ];
+
+    let seed = PrintSeed(seed());
+    let cold = Cold::start("--maxmemory 1gb --maxdisk 256mb --hash-seed 1");
+    let plain = ochre(&["--hash-seed", "1"]);
+    let mut twins = Twins::new([cold.server.client(), plain.client()]);
+    twins.clients[0].ok("DEBUG COLD ALWAYS");
+    let rows = twins.rows(GROUPS);
+    assert!(GROUPS.iter().all(|group| rows.iter().any(|row| row.group == *group)));
+
+    let mut generator = Generator::new(&rows, seed.0);
+    while generator.prepare(1000, &mut twins) {
+        time::sleep(SHORT_TTL);
+        twins.compares = true;
+        generator.run_cases(&mut twins);
+        twins.compares = false;
+        twins.clients.iter_mut().for_each(|it| it.ok("FLUSHALL"));
+    }
+    assert!(figure(&mut twins.clients[0], "reads") > 1000);
 }

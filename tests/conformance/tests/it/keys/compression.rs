@@ -1,9 +1,10 @@
 //! `value-compression`: clients, files and replicas see the original values.
 
-use ochre_testkit::generator::{self, Command, Connection, Generator, SHORT_TTL};
+use ochre_testkit::generator::{Connection, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, TempDir, Value, line, tier, time};
 
+use super::twins::Twins;
 use crate::replication::replica::ochre;
 use crate::{PrintSeed, seed};
 
@@ -38,31 +39,6 @@ fn compressed(options: &[&str]) -> (Server, Client) {
     (server, client)
 }
 
-/// Two servers that get the same commands.
-struct Twins {
-    clients: [Client; 2],
-    compares: bool,
-}
-
-impl Connection for Twins {
-    fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
-        let [ours, theirs] = self.clients.each_mut().map(|it| it.pipeline(commands));
-        let text = String::from_utf8_lossy(&commands.concat().join(&b' ')).to_lowercase();
-        // The payloads of other types have times in them.
-        let is_payload = text.starts_with("dump") && ours[0].bytes().is_some_and(|it| it[0] != 0);
-        if self.compares && text != "time" && !is_payload {
-            let shown = |replies: &[Value]| Vec::from_iter(replies.iter().map(line::show));
-            assert!(ours == theirs, "{text}\n{:?}\n{:?}", shown(&ours), shown(&theirs));
-        }
-
-        // The fixture of the next key may write this one. Both servers must find it expired.
-        if !self.compares && text.contains("pexpire ") {
-            time::sleep(SHORT_TTL);
-        }
-        ours
-    }
-}
-
 #[test]
 #[ignore = "slow: cargo xtask ci slow"]
 fn the_generator_gets_equal_replies_with_and_without_compression() {
@@ -84,25 +60,9 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
     let seed = PrintSeed(seed());
     let (_server, client) = compressed(&["--hash-seed", "1"]);
     let plain = ochre(&["--hash-seed", "1"]);
-    let mut twins = Twins { clients: [client, plain.client()], compares: false };
-    // A hash whose fields have all expired exists until active expiry finds it, as in Redis.
-    for client in &mut twins.clients {
-        assert_eq!(client.shown("DEBUG SET-ACTIVE-EXPIRE 0"), "OK");
-    }
-
-    let mut rows = generator::rows(&mut twins);
-    rows.retain(|row| {
-        let is_affected =
-            matches!(&*row.group, "string" | "bitmap" | "hyperloglog" | "hash" | "generic");
-        let varies = row.flags.contains("nondeterministic")
-            || row.name.contains("expiretime")
-            || row.name.contains("throttle")
-            || matches!(&*row.name, "httl" | "hpttl")
-            // A field's deadline may pass between the two servers.
-            || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex");
-        // A list stands for the types that must refuse a string.
-        (is_affected || row.group == "list") && !varies && !generator::is_global(row)
-    });
+    let mut twins = Twins::new([client, plain.client()]);
+    // A list stands for the types that must refuse a string.
+    let rows = twins.rows(&["string", "bitmap", "hyperloglog", "hash", "generic", "list"]);
     let mut generator = Generator::new(&rows, seed.0);
     let store_whole = |twins: &mut Twins| {
         time::sleep(SHORT_TTL);

@@ -15,3 +15,4 @@ mod import_mode;
 mod migrate;
 mod scan;
 mod sort;
+mod twins;

@@ -1,0 +1,53 @@
+//! Compares the replies of two servers that store their values in different forms.
+
+use ochre_testkit::generator::{self, Command, Connection, Row, SHORT_TTL};
+use ochre_testkit::{Client, Value, line, time};
+
+/// Two servers that get the same commands.
+pub(super) struct Twins {
+    pub(super) clients: [Client; 2],
+    pub(super) compares: bool,
+}
+
+impl Twins {
+    /// Takes the clients of two servers with the same `hash-seed`.
+    pub(super) fn new(mut clients: [Client; 2]) -> Self {
+        // A hash whose fields have all expired exists until active expiry finds it, as in Redis.
+        clients.iter_mut().for_each(|it| it.ok("DEBUG SET-ACTIVE-EXPIRE 0"));
+        Self { clients, compares: false }
+    }
+
+    /// The commands of some groups whose replies depend neither on chance nor on the time.
+    pub(super) fn rows(&mut self, groups: &[&str]) -> Vec<Row> {
+        let mut rows = generator::rows(self);
+        rows.retain(|row| {
+            let varies = row.flags.contains("nondeterministic")
+                || row.name.contains("expiretime")
+                || row.name.contains("throttle")
+                || matches!(&*row.name, "httl" | "hpttl")
+                // A field's deadline may pass between the two servers.
+                || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex");
+            groups.contains(&&*row.group) && !varies && !generator::is_global(row)
+        });
+        rows
+    }
+}
+
+impl Connection for Twins {
+    fn pipeline(&mut self, commands: &[Command]) -> Vec<Value> {
+        let [ours, theirs] = self.clients.each_mut().map(|it| it.pipeline(commands));
+        let text = String::from_utf8_lossy(&commands.concat().join(&b' ')).to_lowercase();
+        // The payloads of other types have times in them.
+        let is_payload = text.starts_with("dump") && ours[0].bytes().is_some_and(|it| it[0] != 0);
+        if self.compares && text != "time" && !is_payload {
+            let shown = |replies: &[Value]| Vec::from_iter(replies.iter().map(line::show));
+            assert!(ours == theirs, "{text}\n{:?}\n{:?}", shown(&ours), shown(&theirs));
+        }
+
+        // The fixture of the next key may write this one. Both servers must find it expired.
+        if !self.compares && text.contains("pexpire ") {
+            time::sleep(SHORT_TTL);
+        }
+        ours
+    }
+}
