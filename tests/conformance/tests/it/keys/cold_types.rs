@@ -1,15 +1,14 @@
 //! With `maxdisk`, collections and JSON documents move to the disk too, and search still finds them: R3.8.
 
+use ochre_testkit::generator::{Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Server, Value};
+use ochre_testkit::{Client, Server, Value, time};
 
 use super::cold::{Cold, figure, is_cold, pipeline, value};
 use super::twins::Twins;
 use crate::replication::replica::ochre;
 use crate::support::{await_blocked, reply_text};
 use crate::{PrintSeed, seed};
-use ochre_testkit::generator::{Generator, SHORT_TTL};
-use ochre_testkit::time;
 
 /// The commands that add an element to the key `k`, with `#` for its number.
 const ADDS: [&str; 5] = [

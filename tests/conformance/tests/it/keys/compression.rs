@@ -2,7 +2,7 @@
 
 use ochre_testkit::generator::{Connection, Generator, SHORT_TTL};
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Program, Server, TempDir, Value, line, tier, time};
+use ochre_testkit::{Client, Program, Server, TempDir, line, tier, time};
 
 use super::twins::Twins;
 use crate::replication::replica::ochre;

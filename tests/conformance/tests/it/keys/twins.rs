@@ -1,6 +1,7 @@
 //! Compares the replies of two servers that store their values in different forms.
 
-use ochre_testkit::generator::{self, Command, Connection, Row, SHORT_TTL};
+use ochre_testkit::generator::table::Row;
+use ochre_testkit::generator::{self, Command, Connection, SHORT_TTL};
 use ochre_testkit::{Client, Value, line, time};
 
 /// Two servers that get the same commands.
