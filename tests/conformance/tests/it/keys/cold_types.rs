@@ -1,8 +1,8 @@
 //! With `maxdisk`, collections and JSON documents move to the disk too, and search still finds them: R3.8.
 
-use ochre_testkit::generator::{Generator, SHORT_TTL};
+use ochre_testkit::generator::Generator;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Server, Value, time};
+use ochre_testkit::{Client, Server, Value};
 
 use super::cold::{Cold, figure, is_cold, pipeline, value};
 use super::twins::Twins;
@@ -214,12 +214,10 @@ fn the_generator_gets_the_replies_of_a_plain_server() {
     let mut twins = Twins::new([cold.server.client(), plain.client()]);
     twins.clients[0].ok("DEBUG COLD ALWAYS");
     let rows = twins.rows(GROUPS);
-    assert!(GROUPS.iter().all(|group| rows.iter().any(|row| row.group == *group)));
 
     let mut generator = Generator::new(&rows, seed.0);
     while generator.prepare(1000, &mut twins) {
-        time::sleep(SHORT_TTL);
-        twins.compares = true;
+        twins.begin_comparison();
         generator.run_cases(&mut twins);
         twins.compares = false;
         twins.clients.iter_mut().for_each(|it| it.ok("FLUSHALL"));

@@ -78,7 +78,7 @@ fn the_generator_gets_equal_replies_with_and_without_compression() {
     };
 
     while generator.prepare(1000, &mut twins) {
-        twins.compares = true;
+        twins.begin_comparison();
         store_whole(&mut twins);
         generator.run_cases(&mut twins);
         store_whole(&mut twins);

@@ -18,6 +18,20 @@ impl Twins {
         Self { clients, compares: false }
     }
 
+    /// Compares all further replies. The fixtures with a short TTL expire first, and those of limiters, which are
+    /// times, get one value.
+    pub(super) fn begin_comparison(&mut self) {
+        const LEVEL: &str = "for db = 0, 1 do redis.call('SELECT', db) \
+            for _, key in ipairs(redis.call('KEYS', '{*')) do \
+              local value = redis.pcall('GET', key) \
+              if type(value) == 'string' and #value == 19 and value:sub(-6) == '000000' then redis.call('SET', key, 7) end \
+            end end";
+
+        time::sleep(SHORT_TTL);
+        self.compares = true;
+        assert!(self.pipeline(&[vec!["EVAL".into(), LEVEL.into(), "0".into()]])[0].is_null());
+    }
+
     /// The commands of some groups whose replies depend neither on chance nor on the time.
     pub(super) fn rows(&mut self, groups: &[&str]) -> Vec<Row> {
         let mut rows = generator::rows(self);
@@ -25,13 +39,20 @@ impl Twins {
             let varies = row.flags.contains("nondeterministic")
                 || row.name.contains("expiretime")
                 || row.name.contains("throttle")
-                || matches!(&*row.name, "httl" | "hpttl")
-                // A field's deadline may pass between the two servers.
-                || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex");
-            groups.contains(&&*row.group) && !varies && !generator::is_global(row)
+                || matches!(&*row.name, "httl" | "hpttl" | "sttl" | "spttl")
+                // An element's deadline may pass between the two servers.
+                || matches!(&*row.name, "hexpireat" | "hpexpireat" | "hgetex" | "hsetex")
+                || matches!(&*row.name, "sexpireat" | "spexpireat" | "saddex");
+            groups.contains(&group_of(row)) && !varies && !generator::is_global(row)
         });
+        assert!(groups.iter().all(|group| rows.iter().any(|row| group_of(row) == *group)));
         rows
     }
+}
+
+/// A command's group. The modules share one, so their commands go by their prefix.
+fn group_of(row: &Row) -> &str {
+    row.name.split_once('.').map_or(&row.group, |(module, _)| module)
 }
 
 impl Connection for Twins {
