@@ -141,7 +141,7 @@ impl ColdStore {
     }
 
     /// Like [`ColdStore::fetch`], but blocks until the fetch has ended.
-    fn fetch_now(&self, stubs: Vec<Stub>) -> Fetch {
+    pub fn fetch_now(&self, stubs: Vec<Stub>) -> Fetch {
         let fetch = self.fetch(stubs, Waker::from(Arc::new(Unpark(thread::current()))));
         while !fetch.has_ended() {
             thread::park_timeout(GAP_MAX / 4);

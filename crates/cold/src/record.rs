@@ -25,7 +25,7 @@ pub struct Stub {
 
 impl Stub {
     /// The length of the longest value, in bytes.
-    pub(crate) const LEN_MAX: usize = (1 << 24) - 1;
+    pub const LEN_MAX: usize = (1 << 24) - 1;
 
     /// Decodes the result of [`Stub::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Self {

@@ -44,7 +44,8 @@ pub use reader::{
 };
 pub use record::{KeyMeta, ValueRef, head_foreign_to};
 pub use save::{
-    KeysEncoder, PartsEncoder, encode_key, encode_module_key, encode_string_head, save_value,
+    KeysEncoder, PartsEncoder, encode_flat_key, encode_key, encode_module_key, encode_string_head,
+    save_value,
 };
 pub use writer::{IoSink, RdbWriter, Sink};
 

@@ -205,6 +205,11 @@ pub(crate) fn is_same(stored: Stored<'_>, stub: Stub, bytes: &[u8], has_changed:
     }
 }
 
+/// The form of a cold collection that was more than one buffer.
+pub fn flat_of(stub: Stub) -> Option<Flat> {
+    if let Form::Flat(flat) = Form::of_stub(stub) { Some(flat) } else { None }
+}
+
 /// The type of a cold value.
 pub fn type_of(stub: Stub) -> Type {
     match Form::of_stub(stub) {

@@ -2,6 +2,7 @@
 
 use ochre_base::backlen::{Backlen, DISPUTED_FROM, has_two_forms};
 use ochre_base::num::{F64_TEXT_MAX, format_f64};
+use ochre_types::flat::Flat;
 use ochre_types::form::Named;
 use ochre_types::hash::{Field, HashRef};
 use ochre_types::list::ListRef;
@@ -18,6 +19,33 @@ use crate::listpack::Writer;
 const PLAIN_ABOVE: usize = 8192;
 /// The plain node threshold for Redis 7.0, which packs anything smaller.
 const PLAIN_ABOVE_7_0: usize = (1 << 30) - 64;
+
+/// Appends a collection from the result of [`Flat::encode`]; returns its type.
+pub(super) fn flat(out: &mut Vec<u8>, flat: Flat, bytes: &[u8], dialect: &Dialect) -> u8 {
+    let stride = if matches!(flat, Flat::Hash | Flat::Zset) { 2 } else { 1 };
+    put_len(out, (packed::count(bytes) / stride) as u64);
+
+    let mut entries = packed::iter(bytes);
+    let mut buffer = [0; 20];
+    match flat {
+        Flat::List => {
+            entries.for_each(|page| put_page(out, page.text(&mut buffer), dialect));
+            dialect.list_kind()
+        }
+        Flat::Set | Flat::Hash => {
+            entries.for_each(|entry| put_entry(out, entry, dialect));
+            if flat == Flat::Set { kind::SET } else { kind::HASH }
+        }
+        Flat::Zset => {
+            // The highest comes first, as for a tree.
+            while let Some((member, score)) = entries.next_back().zip(entries.next_back()) {
+                put_entry(out, member, dialect);
+                out.extend_from_slice(score.text(&mut buffer));
+            }
+            kind::ZSET_2
+        }
+    }
+}
 
 /// Appends a list; returns its type.
 pub(super) fn list(out: &mut Vec<u8>, list: ListRef<'_>, dialect: &Dialect) -> u8 {

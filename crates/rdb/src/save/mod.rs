@@ -40,6 +40,7 @@ pub(crate) use self::stream::PLACEHOLDER_CONSUMER;
 use ochre_base::buffer::resize_zeroed;
 use ochre_base::lzf;
 use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
+use ochre_types::flat::Flat;
 use ochre_types::module::ModuleValue;
 use ochre_types::packed::Entry;
 
@@ -97,6 +98,22 @@ pub fn encode_module_key(
     out.push(crate::module::kind_of(value));
     put_string(out, key, dialect);
     crate::module::save(out, value, dialect, after_part);
+}
+
+/// Appends the record of a collection from its flat form, without building the collection.
+pub fn encode_flat_key(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    flat: Flat,
+    bytes: &[u8],
+    meta: &KeyMeta,
+    dialect: &Dialect,
+) {
+    put_meta(out, meta);
+    let type_at = out.len();
+    out.push(0);
+    put_string(out, key, dialect);
+    out[type_at] = collection::flat(out, flat, bytes, dialect);
 }
 
 /// Appends the type byte, the key and the value.

@@ -18,10 +18,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use ochre_base::clock::UnixTime;
-use ochre_base::ledger::{self, Room, holder};
-use ochre_cold::{Hold, ReadError, Scan, Stub};
+use ochre_base::ledger::{self, Claim, Room, holder};
+use ochre_cold::{ColdStore, Fetch, Hold, PATIENCE, ReadError, Scan, Stub};
 use ochre_families::dump::value_ref;
 use ochre_keyspace::cold::{Unreadable, form};
 use ochre_keyspace::compression::Pinned;
@@ -34,8 +35,8 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_keyspace::snapshot::{By, Capture, Ticket, Walker};
 use ochre_os::sync::{Mutex, MutexGuard};
 use ochre_rdb::{
-    Dialect, KeyMeta, KeysEncoder, PartsEncoder, ValueRef, encode_module_key, encode_string_head,
-    head_foreign_to,
+    Dialect, KeyMeta, KeysEncoder, PartsEncoder, ValueRef, encode_flat_key, encode_module_key,
+    encode_string_head, head_foreign_to,
 };
 use ochre_types::arena::Page;
 use ochre_types::capture::Part;
@@ -50,6 +51,8 @@ const PRESSING: usize = 16 << 20;
 /// a thousand times larger than the run.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
+/// The time between two requests for the memory of a cold value.
+const ROOM_INTERVAL: Duration = Duration::from_millis(10);
 /// The most unreadable keys that one snapshot lists.
 const UNREADABLE_MAX: usize = 10_000;
 
@@ -326,26 +329,52 @@ impl Records {
         piece: &mut Encoded,
         write: &mut impl FnMut(Encoded),
     ) {
-        let fetch = batch[0].hold.store().read(batch.iter().map(|it| it.hold.stub()).collect());
+        let store = batch[0].hold.store();
+        let stubs = Vec::from_iter(batch.iter().map(|it| it.hold.stub()));
+        let copies: usize = stubs.iter().copied().map(encoding_bytes).sum();
+        let room = self.await_room(store, Fetch::bytes_for(&stubs) + copies);
+        let fetch = room.as_ref().map(|_| store.fetch_now(stubs)).map_err(|it| *it);
+
         for cold @ ColdValue { key, meta, hold } in batch {
             let stub = hold.stub();
             let read = fetch.clone().and_then(|it| it.get(stub).expect("the fetch has ended"));
             let mut room = None;
-            let encoded = read.and_then(|bytes| {
-                if form::type_of(stub) != Type::String
-                    || !stays_in_place(bytes.len(), dialect, &mut room)
+            match read {
+                Ok(string)
+                    if form::type_of(stub) == Type::String
+                        && stays_in_place(string.len(), dialect, &mut room) =>
                 {
-                    return self.encode_record(encoder, &mut piece.bytes, cold, &bytes);
+                    encode_string_head(&mut piece.bytes, key, string.len(), meta, dialect);
+                    piece.string = Some(string);
                 }
-                encode_string_head(&mut piece.bytes, key, bytes.len(), meta, dialect);
-                piece.string = Some(bytes);
-                Ok(())
-            });
-            if let Err(error) = encoded {
-                debug_assert!(hold.has_region(), "a captured stub keeps its record");
-                self.fail_to_read(piece.db, key, stub, error);
+                Ok(bytes) => self.encode_record(encoder, &mut piece.bytes, cold, &bytes),
+                Err(error) => {
+                    debug_assert!(hold.has_region(), "a captured stub keeps its record");
+                    self.fail_to_read(piece.db, key, stub, error);
+                }
             }
             piece.end_record(write);
+        }
+    }
+
+    /// Takes the memory for long cold values. It waits as a client does, because a refusal fails the snapshot.
+    fn await_room(&self, store: &ColdStore, bytes: usize) -> Result<Option<Room>, ReadError> {
+        if bytes <= ledger::step() {
+            return Ok(None);
+        }
+        let mut claim = None;
+        loop {
+            let lack = match ledger::take::<holder::Cold>(bytes) {
+                Ok(room) => return Ok(Some(room)),
+                Err(lack) => lack,
+            };
+            let claim = claim.get_or_insert_with(Claim::begin);
+            if claim.age() >= PATIENCE || self.is_given_up() {
+                return Err(ReadError::NoMemory);
+            }
+            // Hot values may go to the disk for it, but a full file would make that an eviction.
+            claim.press(lack, store.check_room().is_ok());
+            ochre_os::thread::sleep(ROOM_INTERVAL);
         }
     }
 
@@ -355,19 +384,15 @@ impl Records {
         out: &mut Vec<u8>,
         cold: &ColdValue,
         bytes: &[u8],
-    ) -> Result<(), ReadError> {
+    ) {
         let stub = cold.hold.stub();
-        // A string is encoded where it lies. Any other value is decoded first, and then copied.
-        let is_copied = form::type_of(stub) != Type::String;
-        let needed = if is_copied { form::thawed_bytes(stub) + bytes.len() } else { 0 };
-        let ask = || ledger::take::<holder::Cold>(needed).map_err(|_| ReadError::NoMemory);
-        let _room = (needed > ledger::step()).then(ask).transpose()?;
-
+        if let Some(flat) = form::flat_of(stub) {
+            return encode_flat_key(out, &cold.key, flat, bytes, &cold.meta, &self.dialect());
+        }
         form::with_record(stub, bytes, |stored| {
             let mut buffer = TextBuffer::default();
             self.encode_one(encoder, out, &cold.key, value_ref(&stored, &mut buffer), &cold.meta);
         });
-        Ok(())
     }
 
     /// Claims the keys of the records that `scan` has read, and appends them to `pieces`. Any thread may call it.
@@ -382,16 +407,16 @@ impl Records {
         let take = |db, entry: &Entry<'_>, hold| (db, self.cold_value(entry, hold));
         while let Some(mut record) = scan.next_record()? {
             let Some((db, cold)) = walker.claim(shards, &record, take) else { continue };
+            let Some(bytes) = record.open(cold.hold.stub()) else {
+                // The snapshot's thread reads it again, and reports the key if that fails too.
+                self.copies.push(db, Captured::Cold(cold), By::Change);
+                continue;
+            };
+
             let at = pieces.iter().position(|piece| piece.db == db).unwrap_or(pieces.len());
             pieces.extend((at == pieces.len()).then(|| Encoded::new(db)));
-
-            let bytes = record.open(cold.hold.stub()).ok_or(ReadError::Damaged);
-            let out = &mut pieces[at].bytes;
-            match bytes.and_then(|bytes| self.encode_record(&mut encoder, out, &cold, bytes)) {
-                Ok(()) => pieces[at].keys += 1,
-                // The snapshot's thread tries it again, and reports the key if that fails too.
-                Err(_) => self.copies.push(db, Captured::Cold(cold), By::Change),
-            }
+            self.encode_record(&mut encoder, &mut pieces[at].bytes, &cold, bytes);
+            pieces[at].keys += 1;
         }
         Ok(())
     }
@@ -412,6 +437,15 @@ impl Records {
         } else {
             self.give_up();
         }
+    }
+}
+
+/// The memory that the record of a cold value takes, beside the value. A buffer doubles as it grows.
+fn encoding_bytes(stub: Stub) -> usize {
+    match form::type_of(stub) {
+        Type::String => 0,
+        Type::Module(_) => form::thawed_bytes(stub) + 2 * stub.length(),
+        _ => 2 * stub.length(),
     }
 }
 
