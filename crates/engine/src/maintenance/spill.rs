@@ -10,8 +10,9 @@ use ochre_base::clock::Now;
 use ochre_base::ledger::{self, holder};
 use ochre_base::memory::{self, Working};
 use ochre_command::Key;
-use ochre_keyspace::cold::{Halt, Limits, Refusal, Spiller, Unreadable};
+use ochre_keyspace::cold::{Halt, Limits, Refusal, Spiller, Stub, Unreadable};
 use ochre_keyspace::compression::training::Store;
+use ochre_keyspace::evict::Policy;
 
 use super::compression::Foreground;
 use crate::engine::Engine;
@@ -101,6 +102,39 @@ pub fn makes_room_for(engine: &'static Engine, bytes: usize) -> bool {
     let excess = (memory::counted() + bytes).saturating_sub(runtime.maxmemory);
     let spare = Spiller::new(0).spare_bytes(&Foreground(engine), &limits);
     figures.live_bytes + excess as u64 <= figures.live_max && spare.is_none_or(|it| it >= excess)
+}
+
+/// The `maxdisk` that the data needs, if a load has left much in memory that a larger file would take. That may be for
+/// lack of room, or because a small file takes no long values. All data is `factor` times what has been loaded.
+pub fn maxdisk_needed(engine: &'static Engine, factor: f64) -> Option<u64> {
+    let store = engine.shards.cold.store()?;
+    let runtime = engine.runtime();
+    // A server that was full must load its own data again, which may then take a little more memory. A store also
+    // keeps all of the write that has passed its limit, and loses nothing by starting.
+    let margin = runtime.maxmemory / if runtime.policy == Policy::NoEviction { 1 } else { 4 };
+    let counted = memory::counted();
+    if counted <= runtime.maxmemory + margin || store.check_room() == Err(Refusal::Failing) {
+        return None;
+    }
+
+    let limits = limits(engine, &runtime, engine.host.now(), 0).ok()?;
+    let hot_bytes = |len_max| {
+        Spiller::new(0).spare_bytes(&Foreground(engine), &Limits { len_max, ..limits }).unwrap_or(0)
+    };
+    let longest = Stub::LEN_MAX.min(runtime.maxmemory / VALUE_SHARE).max(store.value_max());
+    let left = hot_bytes(longest).checked_sub(margin)?;
+    let doublings = (0..).find(|it| {
+        let len_max = store.value_max() << it;
+        len_max >= longest || hot_bytes(len_max) >= left
+    })?;
+
+    let figures = store.figures();
+    let all = (figures.live_bytes + counted as u64) as f64 * factor;
+    // What stays in memory must leave room for the heads of the further records, and for the next writes.
+    let live = all - 0.75 * runtime.maxmemory as f64;
+    let maxdisk = runtime.settings.maxdisk;
+    Some((maxdisk << doublings).max((live / figures.live_max as f64 * maxdisk as f64) as u64))
+        .filter(|needed| *needed > maxdisk)
 }
 
 /// Spills hot values while less than a quarter of the container is free, because another process is growing there.

@@ -6,7 +6,7 @@ use ochre_base::ledger::{self, Room};
 use ochre_base::memory;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::spill;
-use ochre_keyspace::cold::{Refusal, Spiller};
+use ochre_keyspace::cold::Spiller;
 use ochre_keyspace::compression::Window;
 use ochre_keyspace::compression::cooling::Urgency;
 use ochre_keyspace::compression::training::Store;
@@ -43,29 +43,21 @@ pub(crate) enum TooLarge {
 }
 
 impl TooLarge {
-    /// Fails if the data that a primary has loaded at its start exceeds `maxdisk`, because a cache would evict it.
-    /// A replica evicts nothing.
-    pub(crate) fn check_disk(engine: &Engine) -> Result<(), Self> {
-        Self::of_disk(engine, 1.0).filter(|_| !engine.primary_link.is_on()).map_or(Ok(()), Err)
+    /// Fails if the data that a start has loaded exceeds `maxdisk`, because a cache would evict it. A replica evicts
+    /// nothing, but any node of a group may be elected next.
+    pub(crate) fn check_disk(engine: &'static Engine) -> Result<(), Self> {
+        let may_lead = !engine.primary_link.is_on() || !engine.settings().group_peers.is_empty();
+        Self::of_disk(engine, 1.0).filter(|_| may_lead).map_or(Ok(()), Err)
     }
 
-    /// The error for a full file of `maxdisk`, when all data is `factor` times what has been loaded.
-    fn of_disk(engine: &Engine, factor: f64) -> Option<Self> {
-        let store = engine.shards.cold.store()?;
-        let maxmemory = engine.runtime().maxmemory;
-        let excess = memory::counted().saturating_sub(maxmemory);
-        // A server whose file was full must load its own data again, which may then take a little more memory.
-        if excess <= maxmemory / 4 || store.check_room() != Err(Refusal::Full) {
-            return None;
-        }
-        let figures = store.figures();
-        let limit = engine.settings().maxdisk;
-        let live = (figures.live_bytes + memory::counted() as u64) as f64 * factor;
-        Some(Self::Disk { needed: (live / figures.live_max as f64 * limit as f64) as u64, limit })
+    /// The error for too small a `maxdisk`, when all data is `factor` times what has been loaded.
+    fn of_disk(engine: &'static Engine, factor: f64) -> Option<Self> {
+        let needed = spill::maxdisk_needed(engine, factor)?;
+        Some(Self::Disk { needed, limit: engine.settings().maxdisk })
     }
 
     /// Estimates the size of all data from its first part, with `more` bytes that the next step needs meanwhile.
-    pub(crate) fn at(engine: &Engine, more: usize) -> Self {
+    pub(crate) fn at(engine: &'static Engine, more: usize) -> Self {
         let percent = engine.loading.progress().map_or(100.0, |it| it.percent());
         if let Some(error) = Self::of_disk(engine, 100.0 / percent.clamp(0.01, 100.0)) {
             return error;

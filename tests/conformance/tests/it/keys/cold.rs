@@ -380,22 +380,63 @@ fn data_of_many_times_the_memory_survives_each_kind_of_restart() {
         assert!(figure(&mut client, "keys") > 2400);
         assert_eq!(client.digest(), digest);
     }
-    for more in ["--appendonly yes", "--appendonly no"] {
-        let more = format!("--maxmemory 6mb --maxdisk 16mb --maxmemory-policy allkeys-lru {more}");
-        let mut server = dir.start(&options(&cold, &more));
-        assert_eq!(server.await_exit(), Some(1));
-        let log = server.log();
-        let needed =
-            log.split("needs a maxdisk of about ").nth(1).unwrap_or_else(|| panic!("{log}"));
-        let needed: u32 = needed.split(' ').next().unwrap().parse().unwrap();
-        assert!((38..=64).contains(&needed), "{log}");
-    }
     for program in Program::ochre_and(&[crate::REDIS]) {
         let server = dir.run(&program, &[]);
         let client = &mut server.client();
         wait_until("it has loaded", || client.line("DBSIZE") == Value::Integer(3000));
         assert_filled(client, 0..3000, 10_000);
     }
+}
+
+#[test]
+fn a_start_with_too_low_a_maxdisk_evicts_nothing_and_names_a_size_that_works() {
+    // The file first lacks the room, and then takes no values of that length.
+    for (keys, bytes, low_mb, aof) in [(2000, 10_000, 8, "no"), (100, 200_000, 64, "yes")] {
+        let (dir, cold) = (TempDir::new("cold"), cold_dir());
+        let more = |mb: u32| {
+            format!(
+                "--maxmemory 6mb --maxmemory-policy allkeys-lru --appendonly {aof} --maxdisk {mb}mb"
+            )
+        };
+        let mut server = dir.server(&options(&cold, &more(128)));
+        fill(&mut server.client(), 0..keys, bytes);
+        server.client().send(&["SHUTDOWN", "SAVE"]);
+        assert_eq!(server.await_exit(), Some(0));
+
+        let mut server = dir.start(&options(&cold, &more(low_mb)));
+        assert_eq!(server.await_exit(), Some(1));
+        let log = server.log();
+        let (_, advice) = log.split_once("needs a maxdisk of about ").expect(&log);
+        let needed_mb = advice.split(' ').next().unwrap().parse().unwrap();
+        assert!(needed_mb <= 128, "{log}");
+
+        let server = dir.server(&options(&cold, &more(needed_mb)));
+        assert_filled(&mut server.client(), 0..keys, bytes);
+        drop(server);
+
+        // A node of a group starts as a replica, but may be elected.
+        let [a, b, c] = [(); 3].map(|()| ochre_testkit::free_port());
+        let group = format!("--port {a} --group-peers 127.0.0.1:{a} 127.0.0.1:{b} 127.0.0.1:{c}");
+        let mut node = dir.start(&options(&cold, &format!("{} {group}", more(low_mb))));
+        assert_eq!(node.await_exit(), Some(1));
+        assert!(node.log().contains("Raise maxdisk"), "{}", node.log());
+    }
+}
+
+#[test]
+fn a_full_store_loads_its_own_snapshot_after_a_write_far_beyond_maxmemory() {
+    let (dir, cold) = (TempDir::new("cold"), cold_dir());
+    let options = options(&cold, "--maxmemory 6mb --maxdisk 8mb");
+    let mut server = dir.server(&options);
+    let client = &mut server.client();
+    let (keys, _) = fill_until_refused(client, 2000);
+    client.ok("CONFIG SET maxmemory 10mb");
+    client.integer("SETRANGE large 3000000 x");
+    client.send(&["SHUTDOWN", "SAVE"]);
+    assert_eq!(server.await_exit(), Some(0));
+
+    let server = dir.server(&options);
+    assert_filled(&mut server.client(), 0..keys, 2000);
 }
 
 #[test]

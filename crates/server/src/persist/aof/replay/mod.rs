@@ -65,7 +65,12 @@ struct Batch {
 
 impl Batch {
     /// Reads commands until the batch has `size` bytes, or the file ends. `first` applies to its first command.
-    fn read<R: Read>(engine: &Engine, walk: &mut Walk<R>, size: usize, first: Large) -> Self {
+    fn read<R: Read>(
+        engine: &'static Engine,
+        walk: &mut Walk<R>,
+        size: usize,
+        first: Large,
+    ) -> Self {
         let mut batch = Self { bytes: Vec::with_capacity(2 * size), ..Self::default() };
 
         while batch.bytes.len() < size && batch.result.is_none() && !batch.is_read_alone {
