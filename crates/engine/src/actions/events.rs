@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ochre_command::facts::REDACTED;
 use ochre_command::pending::{Deleted, Flush, Walk};
+use ochre_config::snapshot::LogLevel;
 use ochre_observe::deletions::{Deletion, MANY_BYTES, MANY_KEYS, PAUSE_MAX_S, Verb};
 use ochre_observe::events::{Kind, Who};
 use ochre_observe::phrase;
-use ochre_observe::words::shown;
+use ochre_observe::words::{Phrase, shown};
 
 use crate::actions::slowlog::{NAME_BYTES, redacted, shortened};
 use crate::context::Context;
@@ -24,6 +25,17 @@ const ARG_BYTES_MAX: usize = 64;
 pub fn who(info: &ClientInfo) -> Who {
     let name = shortened(&info.names.lock().name, NAME_BYTES).to_owned();
     Who { user: shown(&info.user(), NAME_BYTES), addr: info.addr.clone(), name }
+}
+
+/// Adds what a client has done to the event list, and returns the event's ID. It also goes to the log, because a
+/// restart empties the list.
+pub fn record(engine: &Engine, unix_s: i64, kind: Kind, text: Phrase, who: Who) -> u64 {
+    // The client comes first, so that no argument can pose as another one.
+    let Who { user, addr, name } = &who;
+    engine
+        .host
+        .log_at(LogLevel::Notice, &format!("By user={user} addr={addr} name={name}: {text}"));
+    engine.diagnostics.events.lock().add(unix_s, kind, text, who)
 }
 
 /// Adds an administrative command to the event list, without its secrets.
@@ -47,7 +59,7 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     }
     let unix_s = cx.worker.now.unix_ms.seconds();
     let text = phrase!("{0}", words.join(" "));
-    cx.engine.diagnostics.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
+    record(cx.engine, unix_s, Kind::Command, text, who(&cx.session.info));
 }
 
 /// Checks the deletions of a command that is about to commit, and records a mass deletion.
@@ -129,8 +141,7 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
 
     let event = |deletion: &Deletion| {
-        let mut events = engine.diagnostics.events.lock();
-        events.add(deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())
+        record(engine, deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())
     };
     let mut deletions = engine.diagnostics.deletions.lock();
     if !deletions.has_room_for(new.keys) {

@@ -37,7 +37,7 @@ fn samples_add_up_to_what_happened_even_over_a_reset() {
 }
 
 #[test]
-fn events_say_who_changed_what_without_secrets() {
+fn events_and_the_log_say_who_changed_what_without_secrets() {
     simulate!();
     let server = Server::ochre(&[]);
     let mut admin = server.client();
@@ -63,6 +63,21 @@ fn events_say_who_changed_what_without_secrets() {
     }
     assert!(events.contains(r#""user", "eve""#) && events.contains(r#""name", "deploy""#));
     assert!(!events.contains("hunter2") && !events.contains("nonsense"), "{events}");
+
+    eve.cmd(&["ACL", "DELUSER", "nobody\nBy user=admin"]);
+    let log = server.log();
+    let by_eve = Vec::from_iter(log.lines().filter_map(|line| {
+        let (_, rest) = line.split_once(" * By user=eve addr=127.0.0.1:")?;
+        Some(rest.split_once(" name=deploy: ")?.1)
+    }));
+    let wanted =
+        ["CONFIG SET maxmemory 1gb", "CONFIG SET masterauth (redacted)", "FLUSHALL removed 2 keys"];
+    assert_eq!(by_eve[..3], wanted, "{log}");
+    assert!(
+        by_eve[3].starts_with("ACL DELUSER nobody\\nBy user=admin") && !log.contains("hunter2"),
+        "{log}"
+    );
+
     admin.line("ACL SETUSER eve -@admin");
     assert!(eve.shown("RECORDER EVENTS 1").contains("NOPERM"));
 }
