@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::ledger::{self, Held, holder};
+use ochre_base::ledger::{self, Held, Room, holder};
 use ochre_base::memory::Working;
 use ochre_cold::{PATIENCE, Scan};
 use ochre_engine::engine::Engine;
@@ -59,6 +59,7 @@ pub(super) struct Encoders {
 
 /// The state of one encoder's thread.
 struct Encoder {
+    is_first: bool,
     keys: KeysEncoder,
     /// The part of its CPU time that [`State::cpu_time`] has.
     charged: Duration,
@@ -168,9 +169,10 @@ impl Encoders {
         if state.threads >= state.width() {
             return;
         }
+        let is_first = state.threads == 0;
         state.threads += 1;
         let shared = Arc::clone(&self.shared);
-        let spawn = || instance::spawn("snapshot-encode", move || shared.work());
+        let spawn = || instance::spawn("snapshot-encode", move || shared.work(is_first));
         if let Err(error) = MutexGuard::unlocked(state, spawn) {
             log::debug(&format!("A snapshot does without a thread: {}", reason(&error)));
             state.threads -= 1;
@@ -312,9 +314,9 @@ impl Shared {
         Counted { shared: self, count }
     }
 
-    fn work(&self) {
+    fn work(&self, is_first: bool) {
         log::debug("A snapshot uses one more thread");
-        let mut own = Encoder { keys: self.records.encoder(), charged: Duration::ZERO };
+        let mut own = Encoder { is_first, keys: self.records.encoder(), charged: Duration::ZERO };
         while self.work_once(&mut own) {}
 
         let mut state = self.state.lock();
@@ -331,15 +333,15 @@ impl Shared {
                 let _scanning = self.count(&mut state, |it| &mut it.scanning);
                 drop(state);
                 let store = self.engine.shards.cold.store().expect("a region has its store");
-                return self
-                    .encode_region(store.scan(region, LEN_MAX), &mut own.charged)
-                    .unwrap_or_else(|error| {
+                return self.encode_region(store.scan(region, LEN_MAX), own).unwrap_or_else(
+                    |error| {
                         log::debug(&format!(
                             "A snapshot reads a region key by key: {}",
                             reason(&error)
                         ));
                         true
-                    });
+                    },
+                );
             }
             if state.has_turn()
                 && let Some(run) = state.runs.pop_front()
@@ -378,10 +380,10 @@ impl Shared {
     }
 
     /// Returns false if there is no memory.
-    fn encode_region(&self, mut scan: Scan<'_>, charged: &mut Duration) -> io::Result<bool> {
+    fn encode_region(&self, mut scan: Scan<'_>, own: &mut Encoder) -> io::Result<bool> {
         loop {
             // It is for the blocks, and for the buffer of their records.
-            let Ok(_room) = ledger::take::<holder::Snapshot>(3 * scan.read_bytes()) else {
+            let Some(_room) = self.room_to_scan(3 * scan.read_bytes(), own.is_first) else {
                 return Ok(false);
             };
             let Some(_claiming) = scan.read()?.then(|| self.begin_claims()).flatten() else {
@@ -392,9 +394,25 @@ impl Shared {
             let mut pieces = Vec::new();
             let shards = &self.engine.shards;
             let result = self.records.encode_scanned(shards, &self.walker, &mut scan, &mut pieces);
-            drop(self.deliver(pieces, charged));
+            drop(self.deliver(pieces, &mut own.charged));
             result?;
         }
+    }
+
+    /// Takes memory for a part of a region. The first thread has a higher claim and waits, because the walk would read
+    /// the same values far more slowly.
+    fn room_to_scan(&self, bytes: usize, is_first: bool) -> Option<Room> {
+        if let Ok(room) = ledger::take::<holder::Snapshot>(bytes) {
+            return Some(room);
+        }
+        let is_open = |state: &State| state.is_scanning && !state.is_closed;
+        while is_first && is_open(&self.state.lock()) {
+            match ledger::take::<holder::Cold>(bytes) {
+                Ok(room) => return Some(room),
+                Err(_) => thread::sleep(POLL_INTERVAL),
+            }
+        }
+        None
     }
 
     /// Waits for the thread's turn; `None` if no key may be claimed any more.
