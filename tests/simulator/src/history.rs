@@ -81,6 +81,11 @@ pub(crate) struct Life {
 }
 
 impl Life {
+    /// Whether the process has refused the data of another shard. An operator learns that from the end of the log.
+    pub(crate) fn refuses_other_shard(&self) -> bool {
+        self.log.last().is_some_and(|line| line.text.contains("or come from another shard"))
+    }
+
     pub(crate) fn state_at(&self, time: Duration) -> Option<&State> {
         self.states[..self.states.partition_point(|state| state.time <= time)].last()
     }

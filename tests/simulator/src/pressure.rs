@@ -27,7 +27,10 @@ pub(crate) fn memory_of(plan: &Plan) -> Vec<usize> {
     let dice = &mut Dice::new(!plan.system.seed);
     let is_tight =
         plan.system.socket_buffer > VALUE_BYTES && plan.servers.len() <= 4 && !dice.one_in(3);
-    let least = dice.pick(&[14, 16, 24]) * MB;
+    // With `swapdb` the data must fit twice, and with `maxdisk` it is larger and has buffers.
+    let swaps = plan.directives.iter().any(|it| it == "repl-diskless-load swapdb");
+    let more = if swaps && crate::cold::is_in(plan) { 4 } else { 0 };
+    let least = (dice.pick(&[14, 16, 24]) + more) * MB;
     let sizes = plan.server_nodes().map(|_| least + dice.pick(&[0, 0, 4]) * MB);
     sizes.map(|bytes| if is_tight { bytes } else { AMPLE }).collect()
 }

@@ -173,6 +173,8 @@ impl World {
     pub(crate) fn start(&'static self, id: NodeId) {
         let node = &mut self.nodes.lock()[id];
         let lives = &mut self.history().lives;
+        let last = lives.iter().rfind(|life| life.node == id);
+        let advice = last.is_some_and(Life::refuses_other_shard).then_some("--skip-unloadable");
         node.life = lives.len();
         node.is_ready = false;
         lives.push(Life {
@@ -191,7 +193,8 @@ impl World {
         let started = self.simulation.start_process(host(id), move || {
             disk.mount();
             uncharged(|| self.nodes.lock()[id].engine = Some(ochre_server::program_engine()));
-            let code = ochre_server::run_program_with(vec![program.into(), CONFIGURATION.into()]);
+            let words = [program, CONFIGURATION].into_iter().chain(advice);
+            let code = ochre_server::run_program_with(words.map(Into::into).collect());
             i32::from(code != ExitCode::SUCCESS)
         });
         assert_eq!(started.expect("a process can be started"), process_of(node.life));

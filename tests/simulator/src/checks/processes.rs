@@ -28,9 +28,14 @@ pub(super) fn check(plan: &Plan, history: &History, verdict: &mut Verdict) {
         // A server that was promoted without a database refuses its AOF until that is rewritten.
         let refuses_aof = plan.servers.get(node).is_some_and(|server| server.is_misconfigured)
             && life.events(is!(Trace::AofNeedsDatabase)).next().is_some();
+        // Old files may be from a time when the node was in another shard.
+        let refuses_old_files = life.refuses_other_shard()
+            && history.lives[..id].iter().any(|it| it.node == node && it.lost_files);
         let is_unexpected = match life.exit {
             Some(Exit::Signal(signal)) => signal == SIGABRT,
-            Some(Exit::Code(code)) => code != 0 && !has_bad_disk && !refuses_aof,
+            Some(Exit::Code(code)) => {
+                code != 0 && !has_bad_disk && !refuses_aof && !refuses_old_files
+            }
             None => false,
         };
         if is_unexpected {
