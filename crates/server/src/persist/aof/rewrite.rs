@@ -244,7 +244,8 @@ impl Aof {
 impl State {
     /// Sends the log's further records to `next`. The caller holds all shard locks.
     fn switch_to(&mut self, engine: &Engine, mut next: Writer) {
-        next.begin(engine);
+        let previous = self.writer.as_ref().filter(|_| self.phase == Phase::Complete);
+        next.begin_after(engine, previous);
         self.other_bytes = self.size();
         self.writer = Some(next);
     }

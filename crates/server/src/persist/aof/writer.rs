@@ -120,11 +120,18 @@ impl Writer {
 
     /// Starts reading the replication log at its end. The caller holds all shard locks.
     pub(super) fn begin(&mut self, engine: &Engine) {
+        self.begin_after(engine, None);
+    }
+
+    /// Like [`Writer::begin`], but goes on where a `previous` writer has stopped, which must be synced. A record
+    /// such as PING needs no shard lock, and would otherwise count as synced although no file has its offset.
+    pub(super) fn begin_after(&mut self, engine: &Engine, previous: Option<&Self>) {
         let (end, db) = engine.log.begin_reader();
-        engine.log.pin(PIN, end);
-        self.written.offset = end;
-        self.synced.offset = end;
-        self.part_end = end;
+        let start = previous.map_or(end, |it| it.written.offset);
+        engine.log.pin(PIN, start);
+        self.written.offset = start;
+        self.synced.offset = start;
+        self.part_end = start;
         self.noted_epoch = None;
         self.select.clear();
         if engine.log.follows() {
