@@ -144,7 +144,8 @@ fn parallel_replay_gives_the_data_of_sequential_replay() {
     let seeds = (0..24).step_by(cases::stride());
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
-        let keys = [3, 40, 2000][(seed % 3) as usize];
+        // Every third seed must not have only three keys, because one lane may get them all.
+        let keys = [3, 40, 2000][((seed + seed / 3) % 3) as usize];
         let rare = [1, 8, 300, 2000][(seed % 4) as usize];
         let bytes = file(&mut rng, 6000, keys, rare);
         let has_small_windows = ["yes", "no"][seed as usize / 12];
