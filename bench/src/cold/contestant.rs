@@ -59,7 +59,7 @@ impl Contestant {
         let memcached = Self {
             name: "memcached",
             protocol: Protocol::Memcached,
-            // It evicts keys if a writer outruns its disk, so it gets at most 25,000 keys and 25 MB a second.
+            // memcached evicts keys if a writer outruns its disk, so it gets at most 25,000 keys and 25 MB a second.
             fill_interval: |bytes| Duration::from_nanos(40 * bytes.max(1000) as u64),
             binary: peer("memcached")?,
             arguments: MEMCACHED,

@@ -130,7 +130,7 @@ pub fn maxdisk_needed(engine: &'static Engine, factor: f64) -> Option<u64> {
 
     let figures = store.figures();
     let all = (figures.live_bytes + counted as u64) as f64 * factor;
-    // What stays in memory must leave room for the heads of the further records, and for the next writes.
+    // The data in memory must leave room for the heads of the further records, and for the next writes.
     let live = all - 0.75 * runtime.maxmemory as f64;
     let maxdisk = runtime.settings.maxdisk;
     Some((maxdisk << doublings).max((live / figures.live_max as f64 * maxdisk as f64) as u64))

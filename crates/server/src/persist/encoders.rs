@@ -382,7 +382,7 @@ impl Shared {
     /// Returns false if there is no memory.
     fn encode_region(&self, mut scan: Scan<'_>, own: &mut Encoder) -> io::Result<bool> {
         loop {
-            // It is for the blocks, and for the buffer of their records.
+            // The room is for the blocks, and for the buffer of their records.
             let Some(_room) = self.room_to_scan(3 * scan.read_bytes(), own.is_first) else {
                 return Ok(false);
             };
